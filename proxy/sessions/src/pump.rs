@@ -1,6 +1,6 @@
 //! Copies bytes between a client and its server, and shows them to the protocol's state machine.
 //!
-//! A command costs two reads and two writes, and no lock, timer or message. Bytes pass through a buffer of the thread.
+//! A command costs two reads and two writes, and no shared lock, timer or message. Bytes pass through a buffer of the thread.
 //! A session keeps only what a peer has not taken, and reads no more for that peer until it has.
 
 use std::{
@@ -186,6 +186,7 @@ impl<'a> Pump<'a> {
             id: mem::replace(&mut self.connection_id, standby.id),
             state: self.protocol.switch(standby.state),
             is_former: true,
+            answered_at: Instant::now(),
         }
     }
 

@@ -11,7 +11,11 @@ use dm_proxy_gate::Side;
 use dm_proxy_login::Identity;
 use dm_proxy_protocol::{Dialect, Error, Pin, Snapshot};
 use futures::FutureExt as _;
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     registry::Shared,
@@ -20,6 +24,8 @@ use crate::{
 
 /// For a ping or a reset. A connection that takes longer is replaced.
 const PING_LIMIT: Duration = Duration::from_secs(5);
+/// A connection that has answered within this time gets no ping, so a hold after a survey needs none.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// For the restore of one session, which may prepare thousands of statements.
 const RESTORE_LIMIT: Duration = Duration::from_secs(30);
 /// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
@@ -31,7 +37,8 @@ pub(crate) struct Standby {
     connection: Option<Box<StandbyConnection>>,
     /// The result of the last job, if that was a trial.
     pub(crate) verdict: Option<Result<(), Failure>>,
-    job: Option<JoinHandle<Self>>,
+    /// The guard tells the job when nobody waits for it any more.
+    job: Option<(JoinHandle<Self>, DropGuard)>,
 }
 
 pub(crate) struct StandbyConnection {
@@ -40,6 +47,7 @@ pub(crate) struct StandbyConnection {
     pub(crate) state: dm_proxy_protocol::Standby,
     /// The session has come from it. The write block may allow no new login there, so it is kept for the way back.
     pub(crate) is_former: bool,
+    pub(crate) answered_at: Instant,
 }
 
 #[derive(Debug, Clone, thiserror::Error)]
@@ -57,14 +65,19 @@ pub(crate) enum Failure {
 impl Standby {
     /// Frees what the session has left in its former connection, such as a read view.
     pub(crate) fn former(mut former: StandbyConnection) -> Self {
-        Self::running(async move {
+        Self::running(|_| async move {
             let reset = timeout(PING_LIMIT, former.state.reset(&mut former.socket)).await;
             Self { connection: matches!(reset, Ok(Ok(()))).then(|| Box::new(former)), verdict: None, job: None }
         })
     }
 
-    fn running(job: impl Future<Output = Self> + Send + 'static) -> Self {
-        Self { connection: None, verdict: None, job: Some(tokio::spawn(job)) }
+    fn running<Job: Future<Output = Self> + Send + 'static>(job: impl FnOnce(CancellationToken) -> Job) -> Self {
+        let abandoned = CancellationToken::new();
+        Self {
+            connection: None,
+            verdict: None,
+            job: Some((tokio::spawn(job(abandoned.clone())), abandoned.drop_guard())),
+        }
     }
 
     /// Starts to log in to `side` if necessary, and to restore `snapshot`. The last job must have finished.
@@ -76,14 +89,14 @@ impl Standby {
         snapshot: Option<Snapshot>,
     ) {
         let mut connection = self.connection.take();
-        *self = Self::running(async move {
-            let verdict = trial(&mut connection, &shared, &identity, side, snapshot).await;
+        *self = Self::running(|abandoned| async move {
+            let verdict = trial(&mut connection, &shared, &identity, side, snapshot, abandoned).await;
             Self { connection, verdict: Some(verdict), job: None }
         });
     }
 
     pub(crate) fn poll_finished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(job) = &mut self.job {
+        if let Some((job, _)) = &mut self.job {
             *self = ready!(job.poll_unpin(cx)).unwrap_or_else(|panic| Self {
                 connection: None,
                 verdict: Some(Err(Failure::Unavailable(panic.to_string()))),
@@ -127,6 +140,16 @@ impl Drop for Standby {
     }
 }
 
+impl StandbyConnection {
+    async fn is_alive(&mut self) -> bool {
+        if self.answered_at.elapsed() < PING_INTERVAL {
+            return !self.socket.is_closed();
+        }
+        self.answered_at = Instant::now();
+        matches!(timeout(PING_LIMIT, self.socket.ping()).await, Ok(Ok(())))
+    }
+}
+
 /// Leaves the connection in `slot` if it stays usable.
 async fn trial(
     slot: &mut Option<Box<StandbyConnection>>,
@@ -134,16 +157,25 @@ async fn trial(
     identity: &Identity,
     side: Side,
     snapshot: Option<Snapshot>,
+    abandoned: CancellationToken,
 ) -> Result<(), Failure> {
     let connection = if let Some(mut connection) = slot.take()
-        && matches!(timeout(PING_LIMIT, connection.socket.ping()).await, Ok(Ok(())))
+        && connection.is_alive().await
     {
         slot.insert(connection)
     } else {
-        let _turn = shared.standby_logins.acquire().await;
+        // Short sessions must not pile up logins behind a slow server.
+        let turn = abandoned.run_until_cancelled(shared.standby_logins.acquire()).await;
+        let _turn = turn.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))?;
         let login = shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
         let (socket, state) = (Socket::new(login.stream), dm_proxy_protocol::Standby::new(Dialect::of(&login.version)));
-        slot.insert(Box::new(StandbyConnection { socket, id: login.id, state, is_former: false }))
+        slot.insert(Box::new(StandbyConnection {
+            socket,
+            id: login.id,
+            state,
+            is_former: false,
+            answered_at: Instant::now(),
+        }))
     };
     let Some(snapshot) = snapshot else { return Ok(()) };
     let reason = match timeout(RESTORE_LIMIT, connection.state.restore(&mut connection.socket, &snapshot)).await {

@@ -1,0 +1,60 @@
+//! Forwarding, holding and moving (`dm-proxy-sessions`). Nothing replicates, so a row shows which server wrote it.
+
+#[path = "handle/features.rs"]
+mod features;
+#[path = "handle/fixture.rs"]
+mod fixture;
+#[path = "handle/holds.rs"]
+mod holds;
+#[path = "handle/load.rs"]
+mod load;
+#[path = "handle/standbys.rs"]
+mod standbys;
+
+use anyhow::Result;
+use dm_tests::{ServerKind, Version};
+
+use fixture::Servers;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_never_guess() -> Result<()> {
+    let servers = Servers::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
+    holds::check_all(&servers).await?;
+    standbys::check_all(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_notice_nothing_between_mariadb_servers() -> Result<()> {
+    let servers = Servers::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
+    features::check_all(&servers).await?;
+    load::no_write_is_lost_or_doubled(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_notice_nothing_between_mariadb_and_mysql() -> Result<()> {
+    let servers = Servers::start(ServerKind::MariaDb, ServerKind::MySql).await?;
+    features::check_all(&servers).await?;
+    load::no_write_is_lost_or_doubled(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_notice_nothing_between_mysql_servers() -> Result<()> {
+    let servers = Servers::start(ServerKind::MySql, ServerKind::MySql).await?;
+    standbys::check_all(&servers).await?;
+    load::no_write_is_lost_or_doubled(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn clients_notice_nothing_between_mysql_and_tidb() -> Result<()> {
+    let servers = Servers::start(ServerKind::MySql, Version::TIDB).await?;
+    features::check_all(&servers).await?;
+    load::no_write_is_lost_or_doubled(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_and_slow_clients_cost_little() -> Result<()> {
+    let servers = Servers::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
+    load::slow_reader_slows_its_server(&servers).await?;
+    load::idle_connections_move(&servers).await
+}
