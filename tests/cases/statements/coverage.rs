@@ -82,6 +82,11 @@ pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result
     throttle.set("validation-rows-per-second", "10")?;
     let workload = log(&["SELECT MAX(price) FROM orders", "SELECT MIN(price) FROM orders"]);
     let throttles = [(SourceId::parse("one")?, throttle)].into();
-    let request = Request { workload: Some(&workload), time_limit: Duration::from_secs(2), throttles };
+    let request = Request {
+        workload: Some(&workload),
+        proxied: Default::default(),
+        time_limit: Duration::from_secs(2),
+        throttles,
+    };
     expect(&shop.check_as("dm", request).await?, &[], &["out of time"])
 }

@@ -116,7 +116,7 @@ impl TaskStatus for Shop {
 }
 
 pub(crate) fn request(workload: Option<&Workload>) -> Request<'_> {
-    Request { workload, time_limit: Duration::from_secs(300), throttles: [].into() }
+    Request { workload, proxied: Default::default(), time_limit: Duration::from_secs(300), throttles: [].into() }
 }
 
 /// The general log of one session in `shop`.

@@ -18,6 +18,7 @@
 mod log;
 mod pattern;
 mod sample;
+mod sampler;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -25,5 +26,6 @@ mod workload;
 
 pub use log::LogReader;
 pub use sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
+pub use sampler::{Sampler, Shape};
 pub use settings::Settings;
 pub use workload::{Kind, Workload};

@@ -1,6 +1,6 @@
 //! The session variables that change what a statement means, as a session's `SET` statements assign them.
 
-use dm_ddl::{ParseContext, SqlMode};
+use dm_ddl::{ParseContext, SqlMode, lexer::lex};
 use serde::{Deserialize, Serialize};
 
 /// Longer than the list of all SQL modes.
@@ -43,6 +43,17 @@ impl Settings {
 
     pub(crate) fn size_bytes(&self) -> usize {
         [&self.sql_mode, &self.time_zone, &self.charset, &self.collation].into_iter().flatten().map(String::len).sum()
+    }
+
+    /// Applies the `SET` statements in `sql`, which the server has executed.
+    pub fn apply(&mut self, sql: &str) {
+        let tokens = lex(sql, &self.context(&ParseContext::default())).unwrap_or_default().tokens;
+        let words: Vec<_> = tokens.iter().map(|it| &sql[it.span.start..it.span.end]).collect();
+        for (verb, rest) in words.split(|it| *it == ";").filter_map(<[_]>::split_first) {
+            if verb.eq_ignore_ascii_case("set") {
+                self.assign(rest);
+            }
+        }
     }
 
     /// Applies the tokens that follow `SET`.

@@ -83,6 +83,17 @@ impl Workload {
         }
     }
 
+    /// Adds the calls and samples of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        self.omit(other.n_omitted_calls);
+        for kind in other.kinds() {
+            let mut n_calls = kind.n_calls;
+            for sample in &kind.samples {
+                self.record(&kind.database, sample.clone(), std::mem::take(&mut n_calls));
+            }
+        }
+    }
+
     /// Adds calls whose text is unknown.
     pub fn omit(&mut self, n_calls: u64) {
         self.n_omitted_calls = self.n_omitted_calls.saturating_add(n_calls);

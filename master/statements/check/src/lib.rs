@@ -25,12 +25,24 @@ const MAX_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What to check, and within which limits.
 pub struct Request<'a> {
-    /// `None`: the `performance_schema` of each source. A workload is checked against each source that has its tables.
+    /// From a log. It is checked against each source that has its tables.
     pub workload: Option<&'a Workload>,
+    /// Used without a log. If they have no statement on the task's tables, each source's `performance_schema` is read.
+    pub proxied: Proxied,
     /// The kinds with the most calls come first, and what remains at the limit is a gap. At most a day.
     pub time_limit: Duration,
     /// The check reads at the rates of validation, and backs off like the copy. A missing source has the defaults.
     pub throttles: BTreeMap<SourceId, Throttle>,
+}
+
+/// What the task's proxies have recorded.
+#[derive(Debug, Default)]
+pub struct Proxied {
+    pub workload: Workload,
+    /// The names of those that have contributed to it.
+    pub names: Vec<String>,
+    /// The names of those that have not answered.
+    pub silent: Vec<String>,
 }
 
 /// Reports its progress through [`Migration::say`]. Dropping the future kills the statement that is running.
@@ -43,9 +55,33 @@ pub async fn check(
     cluster: &impl TaskStatus,
     request: Request<'_>,
 ) -> Result<Report> {
-    let (began, mut tally, mut origins) = (Instant::now(), Tally::default(), Vec::new());
-    if let Some(workload) = request.workload {
-        origins.push("the last --log file".to_owned());
+    let Proxied { workload, names, .. } = &request.proxied;
+    if request.workload.is_none() && !names.is_empty() {
+        let proxied = Some((workload, format!("dm-proxy {}", names.join(", "))));
+        let (report, uses_task) = check_workload(migration, inventory, cluster, &request, proxied).await?;
+        if uses_task {
+            return Ok(report);
+        }
+    }
+    let log = request.workload.map(|it| (it, "the last --log file".to_owned()));
+    Ok(check_workload(migration, inventory, cluster, &request, log).await?.0)
+}
+
+/// `given` is a workload and its origin; `None` stands for `performance_schema`. Also returns whether it uses the
+/// task's tables.
+async fn check_workload(
+    migration: &Migration,
+    inventory: &Inventory,
+    cluster: &impl TaskStatus,
+    request: &Request<'_>,
+    given: Option<(&Workload, String)>,
+) -> Result<(Report, bool)> {
+    let (began, mut tally, mut origins, mut uses_task) = (Instant::now(), Tally::default(), Vec::new(), false);
+    for name in request.proxied.silent.iter().filter(|_| request.workload.is_none()) {
+        tally.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
+    }
+    if let Some((workload, origin)) = &given {
+        origins.push(origin.clone());
         add_omitted(workload, &mut tally);
     }
     for (source_idx, source) in migration.sources.iter().enumerate() {
@@ -53,7 +89,7 @@ pub async fn check(
         let deadline = began + request.time_limit.min(MAX_TIME_LIMIT).mul_f64(share);
         let mut server = source.connect().await?;
         let recorded;
-        let workload = if let Some(workload) = request.workload {
+        let workload = if let Some((workload, _)) = given {
             workload
         } else {
             origins.push(format!("the performance_schema of source {}", source.id()));
@@ -68,10 +104,10 @@ pub async fn check(
         tokio::select! {
             biased;
             never = Box::pin(throttle.enforce(&settings, Some(&source.config.from), &migration.target, drop)) => match never {},
-            result = Box::pin(run.check(inventory, workload, &throttle.copy, &mut tally)) => result?,
+            result = Box::pin(run.check(inventory, workload, &throttle.copy, &mut tally)) => uses_task |= result?,
         }
     }
-    Ok(tally.into_report(origins))
+    Ok((tally.into_report(origins), uses_task))
 }
 
 fn add_omitted(workload: &Workload, tally: &mut Tally) {

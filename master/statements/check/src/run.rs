@@ -7,7 +7,7 @@ use dm_cutover_proof::{TaskStatus, wait_until_applied};
 use dm_inventory::{Inventory, Migration, Result};
 use dm_model::{Location, Product};
 use dm_mysql::{ServerFacts, inspector::Inspector};
-use dm_statement::{Analysis, PlainRead, Side};
+use dm_statement::{Analysis, PlainRead, Reason, Side};
 use dm_statement_verdict::{Example, Outcome, Statement, Tally, Target, Unchecked, answer::Evidence, uuid};
 use dm_throttle::Limiter;
 use dm_workload::{Form, Workload};
@@ -40,13 +40,14 @@ pub(crate) struct Run<'a, S> {
 }
 
 impl<S: TaskStatus> Run<'_, S> {
+    /// Returns whether any statement [uses the task](uses_task).
     pub(crate) async fn check(
         mut self,
         inventory: &Inventory,
         workload: &Workload,
         limiter: &Limiter,
         tally: &mut Tally,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let (migration, source) = (self.migration, &self.migration.sources[self.source_idx]);
         migration.say(format!("the analysis of the statements of source {}", source.id()));
         let mut target = migration.connect_target().await?;
@@ -59,7 +60,7 @@ impl<S: TaskStatus> Run<'_, S> {
         }
         let mut trials = self.analyze(workload, &catalog).await;
         if trials.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let collations = tables.iter().flat_map(|it| it.collations()).collect();
         let known: Vec<String> = target.query("SELECT collation_name FROM information_schema.collations").await?;
@@ -80,7 +81,7 @@ impl<S: TaskStatus> Run<'_, S> {
             }
         }
         add_outcomes(&trials, tally);
-        Ok(())
+        Ok(trials.iter().filter_map(|it| it.1.as_ref()).any(uses_task))
     }
 
     /// The samples that concern the task. Those that the time did not suffice for have no analysis.
@@ -210,5 +211,15 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
         }
         let (database, text) = (kind.database.clone(), kind.pattern.clone());
         tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
+    }
+}
+
+/// False for what drivers and health checks send, such as `SELECT 1`.
+fn uses_task(analysis: &Analysis) -> bool {
+    match analysis {
+        Analysis::Read(read) => !read.statement().tables().is_empty(),
+        Analysis::Prepare(statement) => !statement.tables().is_empty(),
+        Analysis::Unchecked(reason) => matches!(reason, Reason::Routine(_) | Reason::NotInTarget(_) | Reason::View(_)),
+        Analysis::Irrelevant => false,
     }
 }

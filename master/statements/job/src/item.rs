@@ -9,7 +9,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
     shell_word,
 };
-use dm_statement_check::Request;
+use dm_statement_check::{Proxied, Request};
 use dm_statement_verdict::{Count, Effect, Report};
 
 use crate::{
@@ -49,9 +49,11 @@ pub async fn checklist_item(
     inventory: &Inventory,
     status: &impl TaskStatus,
     throttles: Throttles,
+    proxied: Proxied,
     last: Option<&Job>,
 ) -> Item {
-    let request = Request { workload: last.and_then(|job| job.log.as_deref()), time_limit: TIME_LIMIT, throttles };
+    let request =
+        Request { workload: last.and_then(|job| job.log.as_deref()), proxied, time_limit: TIME_LIMIT, throttles };
     let began = Instant::now();
     let (mut report, errors) = match Box::pin(dm_statement_check::check(migration, inventory, status, request)).await {
         Ok(report) => (report, Vec::new()),

@@ -11,7 +11,7 @@ use dm_config::task::throttle::Throttle;
 use dm_cutover_proof::TaskStatus;
 use dm_inventory::{Address, Inventory, Migration};
 use dm_model::{SourceId, TaskName, UnixMillis};
-use dm_statement_check::Request;
+use dm_statement_check::{Proxied, Request};
 use dm_statement_verdict::Report;
 use dm_workload::Workload;
 use flate2::read::GzDecoder;
@@ -29,7 +29,7 @@ pub struct Jobs(Mutex<HashMap<TaskName, Arc<Job>>>);
 pub struct Job {
     /// Identifies the job among those of all leaders.
     pub id: u64,
-    /// `None`: the workload comes from `performance_schema`.
+    /// `None`: the workload comes from the proxies or `performance_schema`.
     pub log: Option<Arc<Workload>>,
     /// Ends [`run`](Self::run), and closes its connections.
     pub cancel: CancellationToken,
@@ -79,6 +79,7 @@ impl Job {
         migration: &Migration,
         status: &impl TaskStatus,
         throttles: Throttles,
+        proxied: Proxied,
         time_limit: Duration,
     ) {
         // A job without an outcome counts as running until it is cancelled, so a panic must cancel it.
@@ -86,7 +87,7 @@ impl Job {
         let check = async {
             migration.say("the list of tables");
             let inventory = Inventory::read(migration).await?;
-            let request = Request { workload: self.log.as_deref(), time_limit, throttles };
+            let request = Request { workload: self.log.as_deref(), proxied, time_limit, throttles };
             dm_statement_check::check(migration, &inventory, status, request).await
         };
         if let Some(result) = self.cancel.run_until_cancelled(Box::pin(check)).await {
@@ -101,4 +102,21 @@ impl Job {
 pub fn decode_log(bytes: &[u8]) -> Option<Workload> {
     let json = GzDecoder::new(bytes).take(dm_proto::MAX_MESSAGE_BYTES as u64);
     serde_json::from_reader(BufReader::new(json)).ok()
+}
+
+/// Merges the answers of the proxies, which are given by name and in the format of [`decode_log`].
+pub fn decode_proxied(mut answers: Vec<(String, Option<impl AsRef<[u8]>>)>) -> Proxied {
+    answers.sort_by(|a, b| a.0.cmp(&b.0));
+    let mut proxied = Proxied::default();
+    for (name, answer) in answers {
+        match answer.and_then(|bytes| decode_log(bytes.as_ref())) {
+            Some(workload) if workload.n_calls() == 0 => {}
+            Some(workload) => {
+                proxied.workload.merge(&workload);
+                proxied.names.push(name);
+            }
+            None => proxied.silent.push(name),
+        }
+    }
+    proxied
 }

@@ -6,8 +6,10 @@ mod item;
 mod job;
 mod message;
 
+pub use dm_statement_check::Proxied;
+
 pub use self::{
     item::checklist_item,
-    job::{Job, Jobs, Throttles, decode_log},
+    job::{Job, Jobs, Throttles, decode_log, decode_proxied},
     message::Detail,
 };

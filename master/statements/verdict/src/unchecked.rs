@@ -21,6 +21,9 @@ pub enum Unchecked {
         account: String,
     },
     PreparedStatements,
+    SilentProxy {
+        name: String,
+    },
     TooManyKinds,
     NoValues,
     NoPlainRead,
@@ -58,6 +61,10 @@ impl Unchecked {
             Self::PreparedStatements => {
                 ("performance_schema has no digests of prepared statements; these calls are of all databases", USE_LOG)
             }
+            Self::SilentProxy { name } => (
+                &format!("dm-proxy {name} has not sent its statements"),
+                "Check again when `dmctl list-member --proxy` shows it as forwarding.",
+            ),
             Self::TooManyKinds => (
                 "The workload has more kinds of statements than were recorded",
                 "Pass logs of shorter periods with --log, one at a time.",
