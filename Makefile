@@ -21,9 +21,10 @@ setup:
 
 build:
 	@.ci/setup demo
-	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dmctl -p dm-demo
+	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-demo
 
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
+# Then a cutover moves a second application through dm-proxy.
 # KEEP=1 leaves the cluster running and prints commands to play with. FULL=1 migrates a million rows, and proves from the binlogs
 # that every change was applied once (except into TiDB, which has no binlog).
 FULL_DEMO = --rows 130000 --tx-rate 40 $(if $(filter tidb,$(TARGET)),,--proof)
@@ -35,7 +36,7 @@ PROFILE ?= smoke
 SEED ?= 1
 TIME ?= 3600
 jepsen: setup
-	cargo build --locked --profile test -p dm-master -p dm-worker -p dmctl -p dm-drill
+	cargo build --locked --profile test -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
 # Unit and property tests, and a cross-section with real servers and processes. docs/contributing.md describes the suites.
@@ -64,7 +65,7 @@ docs:
 
 # Regenerates docs/reference from the code; `make test` fails while a page is stale.
 reference: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test manual
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test manual
 	UPDATE_EXPECT=1 cargo test --locked --workspace --test manual reference_
 
 # Licences, duplicates, origins and known weaknesses of the crates that we depend on: deny.toml.
@@ -155,7 +156,7 @@ fuzz: setup
 # Ratios measured side by side in one run; see docs/operations/bench.md. The programs are built as for production, except
 # that RocksDB is the library in the cache.
 bench: setup
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
 # Draws the production profile's results of the last `make bench`, for the README and the manual.
@@ -168,13 +169,13 @@ bench-chart:
 .PHONY: bench-dm
 bench-dm: setup
 	$(if $(REAL_DM),,$(error set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM))
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench original $(BENCH_ARGS)
 
 # How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/operations/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.
 bench-ha: setup
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
 
 # How long the console takes to render 1,000 tasks or 10,000 tables, without optimisation.
@@ -199,17 +200,17 @@ INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))
 install:
 	@mkdir -p "$(INSTALLED)/bin" "$(INSTALLED)/lib/dm"
 	@.ci/setup install
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 	@deploy/install.sh $(CACHE)/target-release/release "$(INSTALLED)"
 
 uninstall:
-	rm -rf $(foreach file,bin/dm-master bin/dm-worker bin/dmctl lib/dm,"$(INSTALLED)/$(file)")
+	rm -rf $(foreach file,bin/dm-master bin/dm-worker bin/dm-proxy bin/dmctl lib/dm,"$(INSTALLED)/$(file)")
 
 # The programs for production. RocksDB is compiled into dm-master, so each program is one file that runs on any machine whose C library
 # is as new as this one's.
 release: setup
-	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dmctl
-	@ls $(CACHE)/target-package/release/dm-master $(CACHE)/target-package/release/dm-worker $(CACHE)/target-package/release/dmctl
+	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
+	@ls $(addprefix $(CACHE)/target-package/release/,dm-master dm-worker dm-proxy dmctl)
 
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
 monitoring: setup build

@@ -34,6 +34,7 @@ pub mod pair;
 pub mod probe;
 pub mod process;
 pub mod progress_rows;
+pub mod proxy;
 pub mod rows;
 pub mod server;
 pub mod shard_state;

@@ -37,7 +37,11 @@ pub(crate) fn install_provider() {
     });
 }
 
-pub(crate) fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsError> {
+/// The configuration of rustls that follows this module's rules.
+///
+/// # Errors
+/// A certificate or the key cannot be used.
+pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsError> {
     install_provider();
     let mut roots = RootCertStore::empty();
     match &tls.ca_pem {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path, process::Command};
 use anyhow::{Context, Result, ensure};
 
 /// `dmctl man` lists the commands of dmctl; the servers have no such listing.
-const OF_SERVERS: [&str; 4] = ["dm-master", "dm-master restore", "dm-master unsafe-recover", "dm-worker"];
+const OF_SERVERS: [&str; 5] = ["dm-master", "dm-master restore", "dm-master unsafe-recover", "dm-worker", "dm-proxy"];
 
 /// One section for each command of the programs in the folder `programs`.
 ///

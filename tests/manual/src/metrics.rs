@@ -31,7 +31,8 @@ pub fn render(sources: &[Source]) -> Result<String> {
     for (title, metrics) in [
         ("dm-worker", of_worker(sources, &File::parse(find("worker/subtask/src/counters/series.rs")?)?)?),
         ("dm-master", of_master(find("master/src/metrics.rs")?)?),
-        ("Both programs", of_process(&File::parse(find("core/runtime/src/metrics.rs")?)?)),
+        ("dm-proxy", of_proxy(&File::parse(find("proxy/src/metrics.rs")?)?)),
+        ("All programs", of_process(&File::parse(find("core/runtime/src/metrics.rs")?)?)),
     ] {
         text += &markdown::table(title, ["Metric", "Type", "Labels", "Meaning"]);
         for (name, Metric { kind, labels, help }) in metrics {
@@ -74,6 +75,16 @@ fn of_master(source: &Source) -> Result<Metrics> {
         metrics.insert(format!("dm_{}", call.name), Metric { kind, labels, help: call.second });
     }
     Ok(metrics)
+}
+
+/// These are declared as `(name, help, value)` or `(name, help, label, ..)`.
+fn of_proxy(file: &File) -> Metrics {
+    let metrics = calls(file).filter(|call| call.name.starts_with("proxy_")).map(|call| {
+        let kind = if call.name.ends_with("_total") { "counter" } else { "gauge" };
+        let labels = Vec::from_iter(tokens::string(&call.rest[0]));
+        (format!("dm_{}", call.name), Metric { kind, labels, help: call.second })
+    });
+    metrics.collect()
 }
 
 /// These are declared as `put(name, type, help, value)`.

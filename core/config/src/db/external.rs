@@ -56,7 +56,7 @@ pub struct AllowedPasswords {
 
 impl AllowedPasswords {
     /// Checks the two keys of a program's configuration. Empty entries are ignored.
-    pub(crate) fn parse(env: Option<Vec<String>>, paths: Option<Vec<String>>) -> Result<Self, Error> {
+    pub fn parse(env: Option<Vec<String>>, paths: Option<Vec<String>>) -> Result<Self, Error> {
         let [env, paths]: [Vec<String>; 2] =
             [env, paths].map(|list| list.into_iter().flatten().filter(|entry| !entry.is_empty()).collect());
         if let Some(text) = env.iter().find(|it| !is_variable(it.strip_suffix('*').unwrap_or(it))).cloned() {

@@ -1,0 +1,149 @@
+//! Owns the [`Gate`], executes its actions on the sessions, and only then publishes its status.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_proto::proxy::{Answer, Question, Report, proxy_message::Body as Up};
+use dm_proxy_gate::{Action, Directive, Gate, Hold, Phase, Status};
+use dm_proxy_sessions::{Counters, Held};
+use dm_runtime::{Tasks, probes::Readiness};
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{MissedTickBehavior, interval},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+use crate::questions::{Respondent, client_session};
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// How many obstacles or closed sessions a report names.
+const MAX_NAMED: usize = 100;
+
+type HoldResult = Result<Held, Vec<dm_proxy_sessions::Report>>;
+
+/// What the leader sends. A question passes through here so that the directive before it has taken effect.
+pub(crate) enum Input {
+    Directive(Directive),
+    Question(Question, mpsc::WeakSender<Up>),
+}
+
+/// The proxy as the leader, the probes and the metrics see it. It is published at least once a second.
+#[derive(Debug, Default)]
+pub(crate) struct View {
+    pub(crate) status: Status,
+    pub(crate) report: Report,
+    pub(crate) counters: Counters,
+    pub(crate) is_attached: bool,
+}
+
+impl View {
+    /// A hold, or the loss of the masters, affects all proxies at once, so neither may take one out of a load balancer.
+    pub(crate) fn readiness(&self) -> Readiness {
+        self.status.directive.map(drop).ok_or("no leader has named the server yet")
+    }
+}
+
+pub(crate) struct Gatekeeper {
+    gate: Gate,
+    respondent: Arc<Respondent>,
+    holding: Option<BoxFuture<'static, (Hold, HoldResult)>>,
+    /// What the report says about the last hold.
+    outcome: Report,
+    view: watch::Sender<View>,
+    drain: CancellationToken,
+}
+
+impl Gatekeeper {
+    /// Publishes the first report.
+    pub(crate) fn new(respondent: Arc<Respondent>, view: watch::Sender<View>, drain: CancellationToken) -> Self {
+        let keeper = Self { gate: Gate::default(), respondent, holding: None, outcome: Report::default(), view, drain };
+        keeper.publish();
+        keeper
+    }
+
+    /// Runs until `inbox` is closed.
+    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Input>, tasks: &Tasks) {
+        let mut beat = interval(HEARTBEAT);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                input = inbox.recv() => match input {
+                    Some(Input::Directive(directive)) => {
+                        let actions = self.gate.on_directive(directive);
+                        self.execute(actions).await;
+                    }
+                    Some(Input::Question(Question { id, body }, outbox)) => {
+                        let respondent = Arc::clone(&self.respondent);
+                        tasks.spawn("question", async move {
+                            let body = Some(respondent.answer(body).await);
+                            outbox.upgrade()?.send(Up::Answer(Answer { id, body })).await.ok()
+                        });
+                    }
+                    None => return,
+                },
+                Some((hold, result)) = OptionFuture::from(self.holding.as_mut()) => self.on_hold(hold, result).await,
+                _ = beat.tick() => {}
+            }
+            self.publish();
+        }
+    }
+
+    async fn execute(&mut self, actions: Vec<Action>) {
+        let sessions = &self.respondent.sessions;
+        for action in actions {
+            (self.holding, self.outcome) = (None, Report::default());
+            match action {
+                Action::Forward(side) => sessions.forward(side),
+                Action::Prepare(policy) => sessions.prepare(policy),
+                Action::Hold(hold) => self.holding = Some(sessions.hold(hold).map(move |it| (hold, it)).boxed()),
+                Action::Close => sessions.close().await,
+            }
+        }
+    }
+
+    async fn on_hold(&mut self, hold: Hold, result: HoldResult) {
+        let named = |mut sessions: Vec<dm_proxy_sessions::Report>| {
+            sessions.truncate(MAX_NAMED);
+            sessions.iter_mut().for_each(|it| it.tables.clear());
+            sessions.into_iter().map(client_session).collect()
+        };
+        self.holding = None;
+        match result {
+            Ok(Held { connections, closed }) => {
+                self.gate.on_held(hold);
+                (self.outcome.held_connections, self.outcome.closed) = (connections, named(closed));
+            }
+            Err(obstacles) => {
+                let actions = self.gate.on_hold_failed(hold);
+                self.execute(actions).await;
+                warn!(attempt = hold.attempt, sessions = obstacles.len(), "hold released: some sessions cannot move");
+                self.outcome.obstacles = named(obstacles);
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let (status, old) = (self.gate.status(), self.view.borrow().status);
+        let counters = self.respondent.sessions.counters();
+        let sessions = counters.n_sessions.try_into().unwrap_or(u32::MAX);
+        let report = Report {
+            status: serde_json::to_vec(&status).expect("invariant: all keys are strings").into(),
+            sessions,
+            draining: self.drain.is_cancelled(),
+            ..self.outcome.clone()
+        };
+        self.view.send_modify(|view| (view.status, view.report, view.counters) = (status, report, counters));
+
+        let shown = |status: Status| Some((status.as_str(), status.directive?.side));
+        let Some((state, side)) = shown(status).filter(|it| Some(*it) != shown(old)) else { return };
+        if status.is_contradicted {
+            error!("the masters were restored from a backup; restart this proxy only if no cutover is missing from it");
+        } else if status.phase == Phase::Forwarding {
+            info!(side = side.as_str(), server = self.respondent.servers.borrow().address(side), sessions, "{state}");
+        } else if status.phase != old.phase {
+            info!(sessions, "{state}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! dm-proxy: the process between an application and its database, which moves open connections at a cutover.
+//!
+//! `leader` receives directives and questions, and `gatekeeper` applies them to the sessions. The sessions depend on
+//! neither, so traffic flows without a master. Nothing is stored on disk.
+
+mod accounts;
+mod boot;
+mod flags;
+mod gatekeeper;
+mod leader;
+mod metrics;
+mod questions;
+mod recording;
+mod servers;
+
+pub use self::{boot::start, flags::Flags};

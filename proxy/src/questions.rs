@@ -1,0 +1,62 @@
+//! Answers the leader's questions: which sessions could move, and which statements they send.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use dm_proto::proxy::{Census, ClientSession, Survey, UsedTable, answer, question};
+use dm_proxy_sessions::{Handle, Report};
+use tokio::sync::watch;
+
+use crate::{accounts::Accounts, recording::Recording, servers::Servers};
+
+pub(crate) struct Respondent {
+    pub(crate) sessions: Handle,
+    pub(crate) accounts: Accounts,
+    pub(crate) recording: Recording,
+    pub(crate) servers: watch::Receiver<Servers>,
+}
+
+impl Respondent {
+    pub(crate) async fn answer(&self, question: Option<question::Body>) -> answer::Body {
+        let answer = async {
+            anyhow::Ok(match question.context("it is older than the leader")? {
+                question::Body::Survey(survey) => answer::Body::Census(self.survey(&survey).await?),
+                question::Body::Workload(_) => answer::Body::Workload(self.recording.export().await?.into()),
+            })
+        };
+        answer.await.unwrap_or_else(|error| answer::Body::Error(format!("{error:#}")))
+    }
+
+    async fn survey(&self, survey: &Survey) -> Result<Census> {
+        let policy = serde_json::from_slice(&survey.policy).context("read the cutover's flags")?;
+        let programs = serde_json::from_slice(&survey.programs).context("read the list of stored programs")?;
+        let servers = self.servers.borrow().clone();
+        self.accounts.read_passwords().await?;
+        self.accounts.read_servers(&servers).await;
+        let mut reports = self.sessions.survey(policy, programs).await;
+        // Thousands of pooled sessions that name the same thousand tables would not fit into a message.
+        let mut named = BTreeSet::new();
+        for Report { user, tables, .. } in &mut reports {
+            tables.retain(|table| named.insert((user.clone(), table.clone())));
+        }
+        Ok(Census { sessions: reports.into_iter().map(client_session).collect() })
+    }
+}
+
+pub(crate) fn client_session(report: Report) -> ClientSession {
+    let obstacle = report.obstacle.as_ref();
+    ClientSession {
+        user: report.user,
+        address: report.address.to_string(),
+        connection: report.connection,
+        standby_connection: report.standby_connection.unwrap_or(0),
+        database: report.database,
+        tables: report.tables.into_iter().map(|(database, name)| UsedTable { database, name }).collect(),
+        pin: obstacle.map(|it| it.reason.clone()).unwrap_or_default(),
+        pin_transient: obstacle.is_some_and(|it| it.is_transient),
+        pinned_ms: obstacle.map_or(0, |it| it.duration.as_millis().try_into().unwrap_or(u64::MAX)),
+        idle_transaction: obstacle.is_some_and(|it| it.is_idle_transaction),
+        login_error: report.login_error.unwrap_or_default(),
+        login_locked: report.is_locked,
+    }
+}

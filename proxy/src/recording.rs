@@ -1,0 +1,110 @@
+//! Records the workload for `dmctl check-statements`, in memory. A session only hashes its statement; one thread parses
+//! those that the sampler chooses. No session ever waits for that thread.
+
+use std::{
+    io::{self, Write},
+    sync::{Arc, Mutex, PoisonError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use dm_proxy_protocol::Session;
+use dm_proxy_sessions::Recorder;
+use dm_workload::{Form, Sample, Sampler, Settings, Shape, Sql, Workload};
+use flate2::{Compression, write::GzEncoder};
+use tokio::sync::{mpsc, oneshot};
+
+/// Statements of up to 64 KiB that wait for the thread.
+const QUEUE: usize = 512;
+/// The thread rests this many times as long as it has worked, for an application whose statements never repeat.
+const REST: u32 = 4;
+/// A longer time of work means that the thread was not running.
+const MAX_REST: Duration = Duration::from_millis(5);
+
+#[derive(Clone)]
+pub(crate) struct Recording {
+    sampler: Arc<Mutex<Sampler>>,
+    queue: mpsc::Sender<Job>,
+}
+
+enum Job {
+    /// `sql` is `None` for a statement that is too long.
+    Record {
+        database: Vec<u8>,
+        settings: Settings,
+        sql: Option<Vec<u8>>,
+        n_calls: u64,
+    },
+    Export(oneshot::Sender<io::Result<Vec<u8>>>),
+}
+
+struct SessionRecorder {
+    recording: Recording,
+    settings: Settings,
+}
+
+impl Recording {
+    pub(crate) fn start() -> io::Result<Self> {
+        let (queue, jobs) = mpsc::channel(QUEUE);
+        thread::Builder::new().name("workload".to_owned()).spawn(|| work(jobs))?;
+        Ok(Self { sampler: Arc::default(), queue })
+    }
+
+    /// Creates the recorder of each session.
+    pub(crate) fn recorders(&self) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
+        let recording = self.clone();
+        Arc::new(move || Box::new(SessionRecorder { recording: recording.clone(), settings: Settings::default() }))
+    }
+
+    /// Everything since the start of the process, as gzipped JSON.
+    pub(crate) async fn export(&self) -> Result<Vec<u8>> {
+        let (reply, exported) = oneshot::channel();
+        self.queue.send(Job::Export(reply)).await?;
+        Ok(exported.await??)
+    }
+}
+
+impl Recorder for SessionRecorder {
+    fn record(&mut self, session: &Session) {
+        let Some(statement) = session.last_statement() else { return };
+        if statement.is_reset {
+            self.settings = Settings::default();
+            return;
+        }
+        let (sql, database) = (statement.sql(), session.database().unwrap_or_default());
+        let text = sql.as_deref().unwrap_or_default();
+        if statement.is_set {
+            self.settings.apply(&String::from_utf8_lossy(text));
+        }
+        let (shape, Recording { sampler, queue }) = (Shape::of(database, &self.settings, text), &self.recording);
+        sampler.lock().unwrap_or_else(PoisonError::into_inner).on_call(shape, |n_calls| {
+            let Ok(slot) = queue.try_reserve() else { return false };
+            slot.send(Job::Record { database: database.to_vec(), settings: self.settings.clone(), sql, n_calls });
+            true
+        });
+    }
+}
+
+fn work(mut jobs: mpsc::Receiver<Job>) {
+    let mut workload = Workload::default();
+    while let Some(job) = jobs.blocking_recv() {
+        match job {
+            Job::Record { sql: None, n_calls, .. } => workload.omit(n_calls),
+            Job::Record { database, settings, sql: Some(sql), n_calls } => {
+                let began = Instant::now();
+                let sql = Sql::new(String::from_utf8_lossy(&sql).trim_ascii().trim_end_matches(';'));
+                let sample = Sample { sql, form: Form::Complete, settings }.without_passwords();
+                workload.record(&String::from_utf8_lossy(&database), sample, n_calls);
+                thread::sleep((began.elapsed() * REST).min(MAX_REST));
+            }
+            Job::Export(reply) => drop(reply.send(encode(&workload))),
+        }
+    }
+}
+
+fn encode(workload: &Workload) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(&serde_json::to_vec(workload)?)?;
+    encoder.finish()
+}

@@ -1,0 +1,15 @@
+//! dm-proxy as a process, with a real cluster and two real servers. `proxy_sessions` tests the MySQL protocol.
+
+mod proxy {
+    pub(crate) mod application;
+    mod checklist;
+    mod clients;
+    mod cutovers;
+    mod exposure;
+    pub(crate) mod fixture;
+    mod holds;
+    mod lifecycle;
+    mod workload;
+}
+
+use proxy::{application, fixture};

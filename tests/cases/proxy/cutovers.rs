@@ -1,0 +1,69 @@
+//! Cutovers under writes, of which the application notices nothing.
+
+use anyhow::{Result, ensure};
+use dm_tests::{ServerKind, proxy::Proxy};
+use mysql_async::{Conn, prelude::Queryable};
+
+use crate::{
+    application::Application,
+    fixture::{PASSWORD, Shop, connect, is_on},
+};
+
+async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<()> {
+    let (mut application, mut idle) = (Application::start(proxies), connect(proxies[0]).await?);
+    application.writes_to(&shop.source).await?;
+    let there = ("shop", &shop.source, &shop.target);
+    for (task, from, to) in [there, ("shop-back", &shop.target, &shop.source), there] {
+        shop.cutover(&format!("{task} {flags}")).await?;
+        application.writes_to(to).await?;
+        let bypass =
+            async { Conn::new(from.opts_as("app", PASSWORD)).await?.query_drop("DELETE FROM shop.totals").await };
+        ensure!(bypass.await.is_err(), "the former source of {task} is writable");
+    }
+    ensure!(is_on(&mut idle, &shop.target).await?);
+    application.finish(&[&shop.target, &shop.source]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_proxies_move_an_application_there_and_back() -> Result<()> {
+    let shop = Shop::start().await?;
+    let (a, b) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"))?;
+    there_and_back(&shop, &[&a, &b], "").await?;
+    a.wait_for("/metrics", "dm_proxy_side{side=\"target\"} 1\n").await?;
+    a.wait_for("/metrics", "dm_proxy_closed_sessions_total 0\n").await?;
+    shop.wait_proxies(&["a forwarding target", "b forwarding target"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn between_mysql_servers() -> Result<()> {
+    let shop = Shop::between(ServerKind::MySql, ServerKind::MySql, 1).await?;
+    there_and_back(&shop, &[&shop.proxy("a").await?], "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<()> {
+    let shop = Shop::between(ServerKind::MariaDb, ServerKind::MySql, 1).await?;
+    let file = shop.folder.path().join("passwords");
+    std::fs::write(&file, "")?;
+    let proxy = Proxy::start(&shop.cluster, "shop", "a", &["--password-file", "passwords"]).await?;
+    let mut early = connect(&proxy).await?;
+    let report = shop.json("cutover shop --dry-run --accept settings").await?;
+    ensure!(report["result"] == false && report.to_string().contains("--password-file"), "{report}");
+    std::fs::write(&file, format!("app:{PASSWORD}\n"))?;
+    there_and_back(&shop, &[&proxy], "--accept settings").await?;
+    ensure!(is_on(&mut early, &shop.target).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
+    let shop = Shop::start().await?;
+    let proxy = shop.proxy("a").await?;
+    let mut application = Application::start(&[&proxy]);
+    application.writes_to(&shop.source).await?;
+    for (arguments, server) in [("shop --rehearse", &shop.source), ("shop --block server --no-reverse", &shop.target)] {
+        shop.cutover(arguments).await?;
+        application.writes_to(server).await?;
+    }
+    application.finish(&[&shop.target]).await
+}
