@@ -14,5 +14,7 @@ mod interruptions;
 mod options;
 #[path = "migrate/passwords.rs"]
 mod passwords;
+#[path = "migrate/proxy.rs"]
+mod proxy;
 #[path = "migrate/refusals.rs"]
 mod refusals;

@@ -9,6 +9,7 @@ mod login;
 mod preflight;
 mod print_config;
 mod progress;
+mod proxy_command;
 mod screen;
 mod submit;
 mod validated;

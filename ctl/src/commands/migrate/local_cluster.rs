@@ -67,7 +67,8 @@ pub(super) struct LocalCluster {
     admin_token: String,
     cluster_token: String,
     passwords: AllowedPasswords,
-    token_file: Option<TokenFile>,
+    /// The admin's token and the cluster's, once the master has bound its port.
+    token_files: Option<[TokenFile; 2]>,
     /// In the order of their start.
     children: Vec<Program>,
     _lock: File,
@@ -104,7 +105,7 @@ impl LocalCluster {
             admin_token: new_token(rand::random()),
             cluster_token: new_token(rand::random()),
             passwords: allowed_passwords(migration),
-            token_file: None,
+            token_files: None,
             children: Vec::new(),
             _lock: lock,
         })
@@ -127,6 +128,12 @@ impl LocalCluster {
         &self.directory
     }
 
+    /// The `--token-file` of a dm-proxy, which is started in any directory.
+    pub(super) fn cluster_token_path(&self) -> PathBuf {
+        let path = self.directory.join("cluster-token");
+        std::path::absolute(&path).unwrap_or(path)
+    }
+
     /// Whether a master has run in this directory before.
     pub(super) fn has_run(&self) -> bool {
         self.directory.join(OWNER_FILE).exists()
@@ -134,7 +141,8 @@ impl LocalCluster {
 
     /// Whether the master has bound its port, and is still running.
     pub(super) fn is_ready(&mut self) -> bool {
-        self.token_file.is_some() && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
+        self.token_files.is_some()
+            && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
     }
 
     /// Returns when the master accepts requests.
@@ -150,7 +158,8 @@ impl LocalCluster {
         self.spawn("dm-master", &flags)?;
         // Somebody else may have taken the port since it was checked, and must not receive the token.
         self.wait_until(async || ready.exists().then_some(())).await?;
-        self.token_file = Some(self.share_token()?);
+        let for_proxies = TokenFile::create(self.cluster_token_path(), &self.cluster_token);
+        self.token_files = Some([self.share_token()?, for_proxies.context("write to the state directory")?]);
         self.wait_until(async || {
             let mut master = connect(globals).await.ok()?;
             submit::task_names(&mut master).await.is_some().then_some(master)

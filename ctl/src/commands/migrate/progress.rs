@@ -53,6 +53,8 @@ pub(super) struct Progress {
     task: String,
     /// The beginning of a command that reaches this cluster.
     dmctl: String,
+    /// How to start a dm-proxy; shown once the task is in sync.
+    pub(super) proxy_hint: Option<String>,
     /// The last copy status of each source, so that the totals do not shrink when one of them finishes.
     copies: BTreeMap<String, LoadStatus>,
     /// Times and the rows copied by then.
@@ -169,6 +171,7 @@ impl Progress {
                 )
             };
             lines.push(("In sync", text));
+            lines.extend(self.proxy_hint.take().map(|hint| ("Optional", hint)));
         }
         lines
     }

@@ -68,7 +68,8 @@ fn text_width() -> usize {
 /// Breaks a line between words, with a hanging indent. Commands stay in one piece, so that they can be pasted.
 fn wrap(line: &str, width: usize) -> String {
     let text = line.trim_start_matches([' ', '-']);
-    if text.starts_with("dmctl ") || text.contains(": dmctl ") || text.ends_with(';') {
+    if text.starts_with("dmctl ") || text.starts_with("dm-proxy -") || text.contains(": dmctl ") || text.ends_with(';')
+    {
         return line.to_owned();
     }
     let indent = line.len() - text.len();

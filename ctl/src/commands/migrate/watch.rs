@@ -14,6 +14,7 @@ use super::{
     cutovers::{self, CutoverNews},
     local_cluster::LocalCluster,
     progress::{Phase, Progress},
+    proxy_command,
     screen::{labelled, printable},
     submit::{self, Master},
     validated,
@@ -33,6 +34,7 @@ impl Session {
     pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
         let (mut name, dmctl) = (self.migration.name.clone(), self.globals.dmctl());
         let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
+        progress.proxy_hint = proxy_command::hint(&self.migration, &self.globals, self.local.as_ref());
         let mut news = CutoverNews::default();
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
