@@ -42,9 +42,12 @@ struct Flags {
     /// rows of the smaller table of the part `validation` (a million); the larger has ten times as many
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     validation_rows: Option<u64>,
-    /// transactions per second of the part `cutover` (1,000)
+    /// transactions per second of the parts `cutover` and `proxy-cutover` (1,000)
     #[arg(long, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     cutover_rate: Option<u32>,
+    /// servers of the part `proxy-cutover`
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "mysql,mariadb,mariadb-mysql")]
+    proxy_servers: Vec<ratios::proxy::Pair>,
     #[command(subcommand)]
     inner: Option<Inner>,
 }
@@ -93,6 +96,7 @@ fn main() -> ExitCode {
                     prepare: flags.prepare,
                     n_validation_rows: flags.validation_rows,
                     cutover_rate: flags.cutover_rate,
+                    proxy_servers: flags.proxy_servers,
                 };
                 ratios::run(&options, &mut std::io::stdout()).await
             }

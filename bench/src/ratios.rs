@@ -13,6 +13,7 @@ pub mod machine;
 pub mod measurements;
 pub mod process;
 pub mod production;
+pub mod proxy;
 pub mod snapshot;
 pub mod statements;
 pub mod subtask;
@@ -74,6 +75,10 @@ pub enum Part {
     Validation,
     /// The pause of a cutover with 10 and with 1,000 tables, there and back.
     Cutover,
+    /// Errors and stalls of 200 connections during 20 cutovers through dm-proxy.
+    ProxyCutover,
+    /// The throughput of dm-proxy beside HAProxy, and its memory.
+    ProxyCost,
     /// The cost per table with 1,000 and with 10,000 tables.
     Tables,
     /// 300 tables of one row, to a near target and to one that is 30 ms away.
@@ -94,6 +99,7 @@ pub struct Options {
     pub prepare: bool,
     pub n_validation_rows: Option<u64>,
     pub cutover_rate: Option<u32>,
+    pub proxy_servers: Vec<proxy::Pair>,
 }
 
 impl Options {
@@ -164,6 +170,8 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
+            Part::ProxyCutover => Box::pin(proxy::cutovers::run(options, out, &mut verdicts)).await?,
+            Part::ProxyCost => Box::pin(proxy::cost::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
             Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
             Part::Limits => Box::pin(throttle::limits::run(out, &mut verdicts)).await?,

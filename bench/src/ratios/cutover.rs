@@ -29,7 +29,7 @@ use super::{
 };
 
 const TABLE_COUNTS: [u32; 2] = [10, 1_000];
-const TRANSACTIONS_PER_SECOND: u32 = 1_000;
+pub(super) const TRANSACTIONS_PER_SECOND: u32 = 1_000;
 const N_CLIENTS: u32 = 8;
 /// How long the application runs on a server before it is moved.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -102,7 +102,7 @@ async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
     Ok([source, target])
 }
 
-async fn migrate(cluster: &Cluster, [source, target]: &[Server; 2]) -> Result<()> {
+pub(super) async fn migrate(cluster: &Cluster, [source, target]: &[Server; 2]) -> Result<()> {
     let task = config_text::task_head("app", "all", &config_text::database(target.port()))
         + "mysql-instances: [{source-id: s, block-allow-list: b, validator-config-name: v}]\n\
            block-allow-list: {b: {do-dbs: [app]}}\nvalidators: {v: {mode: full}}\n";
@@ -129,25 +129,30 @@ async fn move_repeatedly(
     for task in ["app", "app-back"].into_iter().cycle().take(n_cutovers) {
         sleep(WARM_UP).await;
         let (began, n_before) = (Instant::now(), application.n_commits.get());
-        let report = cut_over(cluster, task).await?;
-        let (took, cutover) = (began.elapsed(), &report["cutover"]);
+        let report = cut_over(cluster, task, &["--reverse"]).await?;
+        let took = began.elapsed();
         rates.push((application.n_commits.get() - n_before) as f64 / took.as_secs_f64());
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let in_outage = cutover["steps"].as_array().into_iter().flatten().filter(|step| step["inOutage"] == true);
-        let steps: Vec<String> =
-            in_outage.map(|it| format!("{} {}", text(&it["name"]), text(&it["durationMs"]))).collect();
-        let downtime = text(&cutover["downtimeMs"]);
-        writeln!(out, "  {task}: command {took:.1?}; DM reports {downtime} ms ({})", steps.join(", "))?;
+        writeln!(out, "  {task}: command {took:.1?}; {}", outage_text(&report))?;
     }
     sleep(WARM_UP).await;
     application.is_stopped.set(true);
     Ok(rates)
 }
 
+/// The downtime in the report of a cutover, with its steps.
+pub(super) fn outage_text(report: &Value) -> String {
+    let cutover = &report["cutover"];
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let in_outage = cutover["steps"].as_array().into_iter().flatten().filter(|step| step["inOutage"] == true);
+    let steps: Vec<String> = in_outage.map(|it| format!("{} {}", text(&it["name"]), text(&it["durationMs"]))).collect();
+    let downtime = text(&cutover["downtimeMs"]);
+    format!("DM reports {downtime} ms ({})", steps.join(", "))
+}
+
 /// The comparison of all tables may take longer than the test harness allows for a command.
-async fn cut_over(cluster: &Cluster, task: &str) -> Result<Value> {
+pub(super) async fn cut_over(cluster: &Cluster, task: &str, flags: &[&str]) -> Result<Value> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
-    dmctl.args(["--master-addr", &cluster.master_addrs().join(","), "cutover", task, "--reverse", "--watch", "1ms"]);
+    dmctl.args(["--master-addr", &cluster.master_addrs().join(","), "cutover", task, "--watch", "1ms"]).args(flags);
     let output = dmctl.current_dir(cluster.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, output).await.context("wait for dmctl cutover")??;
     let report = String::from_utf8_lossy(&output.stdout);

@@ -1,0 +1,132 @@
+//! The throughput of dm-proxy beside HAProxy in TCP mode, and its memory. Both proxies have their default settings.
+
+use std::{io::Write, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{
+    process::{Process, free_port},
+    wait,
+};
+use mysql_async::prelude::Queryable;
+use tokio::{net::TcpStream, process::Command, time::sleep};
+
+use super::{Deployment, Pair};
+use crate::ratios::{
+    Options,
+    measurements::{Goal, Series, Verdicts},
+    process::{cpu_seconds_during, forget_peak, peak_mb, want_programs},
+};
+
+const HAPROXY: &str = "/usr/sbin/haproxy";
+/// Names and sysbench's arguments. Each event is one query; a large result has 5,000 rows (600 kB) on average.
+const WORKLOADS: [(&str, &str); 3] = [
+    ("prepared point selects", "oltp_point_select --threads=16"),
+    ("text point selects", "oltp_point_select --threads=16 --db-ps-mode=disable"),
+    (
+        "large results",
+        "oltp_read_only --threads=4 --skip-trx --range-size=10000 --point-selects=0 --sum-ranges=0 --order-ranges=0 \
+         --distinct-ranges=0",
+    ),
+];
+const N_IDLE: u32 = 3_000;
+
+/// # Errors
+/// A program or a query fails.
+pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+    want_programs(&[("sysbench", "sysbench"), (HAPROXY, "haproxy")])?;
+    let deployment = Box::pin(Deployment::start(Pair::Mariadb)).await?;
+    let [source, target] = &deployment.servers;
+    writeln!(out, "dm-proxy in front of {}", source.version())?;
+    sysbench(source.port(), "oltp_point_select --create-secondary=off prepare").await?;
+    let replicated =
+        || async { Ok((target.number("SELECT COUNT(*) FROM app.sbtest1").await? == 10_000).then_some(())) };
+    wait::until("replication", Duration::from_secs(120), replicated).await?;
+    // First, while the allocator has no freed memory that would hide growth.
+    let growth_mb = slow_reader_mb(&deployment).await?;
+    verdicts.add("dm-proxy: growth with a slow reader of 1 GB, MB", Goal::None, "", Series::from_iter([growth_mb]));
+    throughput(&deployment, options, out, verdicts).await?;
+
+    let pid = deployment.proxy.process.pid();
+    forget_peak(pid);
+    let (before_mb, mut sessions) = (peak_mb(pid), deployment.connect(N_IDLE).await?);
+    let idle = Box::pin(async {
+        sleep(Duration::from_secs(2)).await;
+        Ok(())
+    });
+    let ((), [cpu_seconds]) = cpu_seconds_during([pid], idle).await?;
+    for conn in &mut sessions {
+        conn.query_drop("SELECT c FROM sbtest1 LIMIT 1000").await.context("use an idle connection")?;
+    }
+    let (size_mb, percent) = (peak_mb(pid), cpu_seconds / 2.0 * 100.0);
+    writeln!(out, "  {N_IDLE} idle connections: from {before_mb:.0} to {size_mb:.0} MB, {percent:.1} % of a core")?;
+    verdicts.add(format!("dm-proxy: size with {N_IDLE} connections, MB"), Goal::None, "", Series::from_iter([size_mb]));
+    Ok(())
+}
+
+/// By how much the proxy's peak size grows while a client reads 1 GB: for five seconds at 1 MB/s, then at full speed.
+async fn slow_reader_mb(deployment: &Deployment) -> Result<f64> {
+    let (pid, mut conn) = (deployment.proxy.process.pid(), deployment.connect(1).await?.remove(0));
+    forget_peak(pid);
+    let (before_mb, mut n_rows) = (peak_mb(pid), 0);
+    let mut rows = conn.query_iter("SELECT SPACE(100000) FROM sbtest1").await?;
+    while rows.next().await?.is_some() {
+        n_rows += 1;
+        if n_rows <= 50 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+    ensure!(n_rows == 10_000, "the slow reader has got {n_rows} rows");
+    Ok(peak_mb(pid) - before_mb)
+}
+
+async fn throughput(
+    deployment: &Deployment,
+    options: &Options,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
+    let (folder, port, server_port) = (deployment.cluster.folder(), free_port()?, deployment.servers[0].port());
+    let config = format!(
+        "global\n maxconn 100\nlisten mysql\n mode tcp\n timeout connect 10s\n timeout client 1h\n timeout server 1h\n \
+         bind 127.0.0.1:{port}\n server source 127.0.0.1:{server_port}\n"
+    );
+    std::fs::write(folder.join("haproxy.cfg"), config)?;
+    let haproxy = Process::start(folder, "haproxy", HAPROXY, &["-f", "haproxy.cfg"].map(str::to_owned), &[])?;
+    let listens = || async { Ok(Some(TcpStream::connect(("127.0.0.1", port)).await?)) };
+    wait::until("HAProxy", Duration::from_secs(60), listens).await.with_context(|| haproxy.log_tail(20))?;
+    let contenders = [(&deployment.proxy.process, deployment.proxy.port), (&haproxy, port)];
+    let seconds = if options.quick { 1 } else { 3 };
+    for (what, arguments) in WORKLOADS {
+        let arguments = format!("{arguments} --time={seconds} run");
+        let (mut ratios, mut results) = (Series::default(), <[(Series, Series); 2]>::default());
+        for round in 0..options.n_rounds() {
+            let mut n_queries = [0.0; 2];
+            for idx in [round % 2, 1 - round % 2] {
+                let ((process, port), (rates, cpu_us)) = (contenders[idx], &mut results[idx]);
+                let (report, [cpu]) = cpu_seconds_during([process.pid()], Box::pin(sysbench(port, &arguments))).await?;
+                let events = report.lines().find_map(|line| line.trim().strip_prefix("total number of events:"));
+                n_queries[idx] = events.context("sysbench has reported no events")?.trim().parse()?;
+                rates.push(n_queries[idx] / f64::from(seconds));
+                cpu_us.push(cpu * 1e6 / n_queries[idx]);
+            }
+            ratios.push(n_queries[0] / n_queries[1]);
+        }
+        for (name, (rates, cpu_us)) in ["dm-proxy", "HAProxy"].into_iter().zip(results) {
+            writeln!(out, "  {what}, {name}: {} queries/s, {} µs of CPU each", rates.text(0), cpu_us.text(1))?;
+        }
+        verdicts.add(format!("dm-proxy ÷ HAProxy: {what}"), Goal::AtLeast(0.85), "×", ratios);
+    }
+    Ok(())
+}
+
+/// Returns its report.
+async fn sysbench(port: u16, arguments: &str) -> Result<String> {
+    let line = format!(
+        "--mysql-host=127.0.0.1 --mysql-port={port} --mysql-user=app --mysql-password=app --mysql-db=app \
+         --table-size=10000 --rand-type=uniform {arguments}"
+    );
+    let output = Command::new("sysbench").args(line.split(' ')).kill_on_drop(true).output().await?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    ensure!(output.status.success(), "sysbench has failed: {report}{}", String::from_utf8_lossy(&output.stderr));
+    Ok(report.into_owned())
+}
