@@ -156,7 +156,7 @@ impl Attempt {
         let (migration, mut session) = (&self.migration, self.session().await?);
         let mut watch = ok(sendable(Watch::connect(migration)).await)?;
         let outage = sendable(async {
-            dm_write_block::impose(migration, &migration.sources[0], &mut session, self.block()).await?;
+            dm_write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;
             let sources = watch.mark(migration).await?;
             watch.verify(migration, &self.survey.blocks).await.map(|()| sources)
         });
@@ -165,7 +165,7 @@ impl Attempt {
     }
 
     pub(crate) async fn admit_reverse(&self) -> Result<()> {
-        ok(sendable(dm_write_block::admit_reverse(&mut self.session().await?, self.block())).await)
+        ok(sendable(dm_write_block::admit_reverse(&mut self.session().await?, self.block(), &[].into())).await)
     }
 
     /// Twice, as after a change of the leader.

@@ -61,7 +61,7 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
 
     let (migration, blocks) = (&earlier.migration, &earlier.survey.blocks);
     let mut watch = ok(Watch::connect(migration).await)?;
-    ok(dm_write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0]).await)?;
+    ok(dm_write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
     ok(watch.mark(migration).await)?;
     let findings = watch.verify(migration, blocks).await.err().map(|it| it.0).unwrap_or_default();
     ensure!(matches!(&findings[..], [it] if it.code == 61502 && it.command == kill), "{findings:?}");

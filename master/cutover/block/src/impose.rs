@@ -2,10 +2,15 @@
 //!
 //! No wait here has a limit of its own, except those whose failure has a more precise message than the driver's.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
 
 use dm_cutover::writers::{Session, Transaction};
 use dm_cutover_machine::{
+    checklist::{Finding, Severity},
     options::BlockKind,
     plan::{Restriction, WriteBlock},
 };
@@ -17,7 +22,7 @@ use crate::{
     activity::{self, POLL, QUIET_POLL},
     binlog::{Cursor, Write},
     kill,
-    problem::Problem,
+    problem::{Problem, list},
     restriction::{Change, State, locked_accounts},
 };
 
@@ -26,10 +31,14 @@ const GRACE: Duration = Duration::from_millis(30);
 /// How long a login that began before the lock is waited for. A port scanner never completes it.
 const LOGIN_LIMIT: Duration = Duration::from_millis(100);
 
+/// The killed sessions by ID.
+type Killed = BTreeMap<u64, Session>;
+
 struct Imposition<'a> {
     migration: &'a Migration,
     source: &'a Source,
     block: &'a WriteBlock,
+    held: Option<&'a BTreeSet<u64>>,
     /// Before the block.
     state: State,
 }
@@ -37,30 +46,43 @@ struct Imposition<'a> {
 /// Returns when no transaction of the application can commit any more. Under an external block, that is when the binlog
 /// has had no write for the quiet time. Only `session` changes the server's state.
 ///
+/// `held`: the IDs of the connections that the task's proxies hold, if it has proxies. The result then names the sessions
+/// that were ended.
+///
 /// # Errors
 /// The server refuses a change or does not answer; a prepared XA transaction remains; or, under an external block, the
 /// writes go on, or the source is a replica that lags.
-pub async fn impose(migration: &Migration, source: &Source, session: &mut Inspector, block: &WriteBlock) -> Result<()> {
+pub async fn impose(
+    migration: &Migration,
+    source: &Source,
+    session: &mut Inspector,
+    block: &WriteBlock,
+    held: Option<&BTreeSet<u64>>,
+) -> Result<Option<Finding>> {
     let state = State::read(session, &block.restrictions, &block.writers).await?;
-    let this = Imposition { migration, source, block, state };
+    let this = Imposition { migration, source, block, held, state };
     this.stop_events(session).await?;
     migration.say(format!("the account locks in source {}", source.id()));
     this.state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
-    let grace_end = Instant::now() + GRACE;
+    let (grace_end, mut killed) = (Instant::now() + GRACE, Killed::new());
     if block.kind == BlockKind::Server {
         migration.say(format!("`read_only` in source {}, which running statements hold up", source.id()));
         tokio::select! {
             biased;
             outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => outcome?,
-            Err(failure) = this.clear_way(grace_end) => return Err(failure),
+            Err(failure) = this.clear_way(grace_end, &mut killed) => return Err(failure),
         }
     }
-    this.end_sessions(session, grace_end).await?;
+    killed.extend(this.end_sessions(session, grace_end).await?);
     if block.kind == BlockKind::External {
         this.await_quiet(session).await?;
     }
     let prepared = activity::transactions(session).await?.into_iter().filter(activity::is_detached).collect();
-    activity::await_end(migration, source, session, prepared).await?.map_or(Ok(()), |problem| Err(problem.into()))
+    if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
+        return Err(problem.into());
+    }
+    let bypassed = Problem::Bypassed { id: source.id().clone(), sessions: list(killed.values()) };
+    Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 
 impl Imposition<'_> {
@@ -90,7 +112,7 @@ impl Imposition<'_> {
 
     /// `SET GLOBAL read_only` waits for a statement that waits for a row whose holder waits for the SET. So a second
     /// connection kills the statements that wait for rows, and the application's sessions, which may hold table locks.
-    async fn clear_way(&self, grace_end: Instant) -> Result<Infallible> {
+    async fn clear_way(&self, grace_end: Instant, killed: &mut Killed) -> Result<Infallible> {
         sleep(POLL).await;
         let mut server = self.source.connect().await?;
         sleep_until(grace_end).await;
@@ -101,24 +123,25 @@ impl Imposition<'_> {
                 let transaction = transaction_of(it, &transactions);
                 it.is_client() && (self.must_end(it, transaction) || transaction.is_some_and(|it| it.waits_for_lock))
             });
+            killed.extend(sessions.iter().map(|it| (it.id, it.clone())));
             kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
             sleep(POLL).await;
         }
     }
 
     /// Sessions that connect later cannot write: their account is locked, or `read_only` applies to them.
-    async fn end_sessions(&self, server: &mut Inspector, grace_end: Instant) -> Result<()> {
+    async fn end_sessions(&self, server: &mut Inspector, grace_end: Instant) -> Result<Killed> {
         if self.block.writers.is_empty() {
-            return Ok(());
+            return Ok(Killed::new());
         }
-        let (start, mut killed) = (Instant::now(), BTreeSet::new());
+        let (start, mut killed) = (Instant::now(), Killed::new());
         let mut sessions = activity::sessions(server).await?;
         loop {
             let transactions = activity::transactions(server).await?;
             let (mut doomed, mut remaining) = (Vec::new(), Vec::new());
             for session in &sessions {
                 let transaction = transaction_of(session, &transactions);
-                if killed.contains(&session.id) {
+                if killed.contains_key(&session.id) {
                     remaining.push(session);
                 } else if session.is_client() && self.must_end(session, transaction) {
                     let is_idle = session.command == "Sleep" && transaction.is_none();
@@ -128,10 +151,10 @@ impl Imposition<'_> {
                     remaining.extend((session.is_logging_in() || self.must_end(session, None)).then_some(session));
                 }
             }
-            let Some(first) = remaining.first() else { return Ok(()) };
+            let Some(first) = remaining.first() else { return Ok(killed) };
             self.migration.say(format!("the end of {first} in source {}", self.source.id()));
             kill::connections(server, &doomed).await?;
-            killed.extend(doomed);
+            killed.extend(sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())));
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
             sleep(POLL).await;
             sessions = activity::sessions(server).await?;
@@ -141,6 +164,9 @@ impl Imposition<'_> {
 
     /// If the application shares DM's user, its sessions are told from DM's by their uncommitted changes.
     fn must_end(&self, session: &Session, transaction: Option<&Transaction>) -> bool {
+        if self.held.is_some_and(|held| held.contains(&session.id)) {
+            return false;
+        }
         let is_shared = self.migration.sources.iter().any(|it| it.config.from.user == session.user);
         self.state.accounts_of(session).any(|(account, _)| {
             self.block.writers.contains(account)

@@ -4,6 +4,8 @@
 //! the evidence: the block is in force, no relevant transaction is open, and the binlog has no further write. The rules
 //! are in `dm_cutover::writers` and `dm_cutover::writes`; this crate reads and changes the servers.
 //!
+//! Connections that a dm-proxy holds stay open. They are spared by their IDs, so other sessions of their accounts are not.
+//!
 //! ```
 //! use dm_cutover_machine::plan::{Account, Restriction};
 //!

@@ -29,6 +29,10 @@ pub(crate) enum Problem {
     StopsOthers { id: SourceId, kind: &'static str, others: String },
     #[error("sessions that use migrated tables of source {id} are not stopped by the block: {sessions}")]
     Intruders { id: SourceId, sessions: String },
+    #[error("sessions of source {id} bypass dm-proxy, and the block will end them: {sessions}")]
+    Bypassing { id: SourceId, sessions: String },
+    #[error("the block has ended sessions of source {id} that no dm-proxy held: {sessions}")]
+    Bypassed { id: SourceId, sessions: String },
     #[error("the application uses DM's own account {account} in source {id}, and the block cannot stop it")]
     SharedAccount { id: SourceId, account: String },
     #[error("the block would stop nobody in source {id}: only DM and administrators can write ({accounts})")]
@@ -115,6 +119,8 @@ impl Coded for Problem {
                 61502,
                 "If they are the application's, name all its accounts in `--accounts`, and DM locks them. Otherwise, or if their account was dropped, end these sessions.",
             ),
+            Self::Bypassing { .. } => (61928, "Point these clients at a proxy, so that they move without an error."),
+            Self::Bypassed { .. } => (61929, "Point these clients at a proxy."),
             Self::SharedAccount { .. } => (
                 61503,
                 "Give DM an account of its own, or stop the application yourself and add `--block external`. On MySQL, `--block server --no-reverse` also works.",

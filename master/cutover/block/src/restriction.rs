@@ -1,7 +1,7 @@
 //! Imposes and lifts restrictions. Each function reads the server's state first and changes only what differs, so it can
 //! be repeated, and can follow an attempt that was cut off anywhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover::writers::Footprint;
 use dm_cutover_machine::{
@@ -77,11 +77,12 @@ pub async fn reimpose(session: &mut Inspector, restrictions: &[Restriction]) -> 
     state.switch_variables(session, restrictions, Change::Impose).await
 }
 
-/// Lets DM's own user write to the former source, while the application stays blocked.
+/// Lets DM's own user write to the former source, while the application stays blocked. The connections that
+/// proxies have `held` stay open: on the way back, a locked account cannot open a standby connection.
 ///
 /// # Errors
 /// Only `super_read_only` stops the application; or the server refuses a change, or does not answer.
-pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock) -> Result<()> {
+pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock, held: &BTreeSet<u64>) -> Result<()> {
     let mut state = State::read(session, &block.restrictions, &block.writers).await?;
     if state.is_super_read_only() && block.kind == BlockKind::Server {
         let logins = grant_tables::read(session).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
@@ -103,7 +104,11 @@ pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock) -> Resul
     let locked: Vec<&Account> = locked_accounts(&block.restrictions).collect();
     if !locked.is_empty() {
         let mut sessions = activity::sessions(session).await?;
-        sessions.retain(|it| it.is_client() && state.accounts_of(it).any(|(account, _)| locked.contains(&account)));
+        sessions.retain(|it| {
+            it.is_client()
+                && !held.contains(&it.id)
+                && state.accounts_of(it).any(|(account, _)| locked.contains(&account))
+        });
         kill::connections(session, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
     }
     Ok(())

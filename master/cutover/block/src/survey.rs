@@ -5,6 +5,8 @@ mod events;
 mod option;
 mod suspects;
 
+use std::collections::BTreeSet;
+
 use dm_cutover::writers::{Class, Footprint, Session, Situation};
 use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
@@ -21,7 +23,7 @@ use crate::{
     census::{Census, connect_all},
     grant_tables,
     privileges::{Need, User},
-    problem::Problem,
+    problem::{Problem, list},
     restriction::{Change, State, locked_accounts},
 };
 
@@ -32,6 +34,23 @@ pub struct Survey {
     pub item: Item,
     /// One for each source. They must not be imposed if `item` has a fatal finding.
     pub blocks: Vec<WriteBlock>,
+    /// The IDs of the sessions that the blocks would end.
+    doomed: BTreeSet<u64>,
+}
+
+impl Survey {
+    /// Names the sessions that the block would end, and that are not among the `proxied` connection IDs. The proxies must
+    /// have listed these after the survey: a session that exists both before and after their census cannot have missed it.
+    ///
+    /// # Errors
+    /// The source does not answer.
+    pub async fn bypassers(&self, migration: &Migration, proxied: &BTreeSet<u64>) -> Result<Option<Finding>> {
+        let [source] = &migration.sources[..] else { return Ok(None) };
+        let mut sessions = activity::sessions(&mut source.connect().await?).await?;
+        sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
+        let problem = Problem::Bypassing { id: source.id().clone(), sessions: list(&sessions) };
+        Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
+    }
 }
 
 /// What the plan for one server depends on.
@@ -58,7 +77,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
     let mut servers = connect_all(migration).await?;
     let censuses = Census::take(migration, &mut servers, &tables).await?;
     let (mut blocks, mut summaries, mut findings) = (Vec::<WriteBlock>::new(), Vec::new(), Vec::new());
-    let mut suspects = Vec::new();
+    let (mut suspects, mut doomed) = (Vec::new(), BTreeSet::new());
     for ((source, server), census) in migration.sources.iter().zip(&mut servers).zip(&censuses) {
         // The first source on a server carries the block of all.
         if let Some(first) = census.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
@@ -88,6 +107,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
             }
         };
         summaries.push(option.summary(&site));
+        doomed.extend(sessions.iter().filter(|it| option.ends(&site, it)).map(|it| it.id));
         suspects.extend(Box::pin(Suspects::find(&site, &option, server)).await?);
         findings.extend(option.findings.into_iter().chain(site.events.findings));
         findings.extend(lasting_problems(migration, source, server).await?);
@@ -96,10 +116,10 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
     findings.extend(Suspects::findings(suspects, migration, &censuses));
     let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
     if migration.options.block != Some(BlockKind::External) {
-        let names = crate::problem::list(migration.options.accounts.iter().filter(is_unknown));
+        let names = list(migration.options.accounts.iter().filter(is_unknown));
         findings.extend((!names.is_empty()).then(|| Problem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
     }
-    Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks })
+    Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
 }
 
 /// What keeps the application from writing to the target: what is still in force of `inherited`, and `read_only` if it is

@@ -1,6 +1,9 @@
 //! The evidence that a block holds: before the commit point, and for a while after it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_cutover::{
     writers::{Class, Login, Session},
@@ -41,6 +44,7 @@ struct Post {
     cursor: Option<Cursor>,
     /// `None` after the commit point.
     census: Option<Census>,
+    held: BTreeSet<u64>,
 }
 
 impl Watch {
@@ -56,8 +60,20 @@ impl Watch {
         }
         let tables: Vec<_> = tables.iter().map(|(idx, name)| (*idx, name)).collect();
         let censuses = Census::take(migration, &mut servers, &tables).await?;
-        let post = |(server, census)| Post { connection: Some(server), cursor: None, census: Some(census) };
+        let post = |(server, census)| Post {
+            connection: Some(server),
+            cursor: None,
+            census: Some(census),
+            held: BTreeSet::new(),
+        };
         Ok(Self(servers.into_iter().zip(censuses).map(post).collect()))
+    }
+
+    /// Tolerates the connections to the only source that proxies hold. Their changes still fail the verification.
+    pub fn spare(&mut self, held: BTreeSet<u64>) {
+        if let [post] = &mut self.0[..] {
+            post.held = held;
+        }
     }
 
     /// Each source's server UUID and the end of its binlog. Later looks begin there.
@@ -91,7 +107,7 @@ impl Watch {
             let (server_uuid, location) = point.sources.get(source.id())?.clone();
             Some(Cursor::at_commit_point(server_uuid, location))
         };
-        let post = |source| Post { connection: None, cursor: cursor(source), census: None };
+        let post = |source| Post { connection: None, cursor: cursor(source), census: None, held: BTreeSet::new() };
         Ok(Self(migration.sources.iter().map(post).collect()))
     }
 
@@ -146,7 +162,8 @@ impl Post {
             return Err(problem.into());
         }
         if block.kind != BlockKind::External {
-            require_no_intruder(source, &mut server, sessions, |it| passes(census, block, &state, it)).await?;
+            let is_intruder = |it: &Session| !self.held.contains(&it.id) && passes(census, block, &state, it);
+            require_no_intruder(source, &mut server, sessions, is_intruder).await?;
         } else if let Some(lag) = server.replica_lag().await? {
             return Err(Problem::Lagging { id, lag }.into());
         }

@@ -1,5 +1,5 @@
 //! The items of the checklist that say whether the application can run on the target: Schema, Objects, Accounts,
-//! Settings and Statistics. It also creates the views and stored programs that replication does not migrate.
+//! Settings, Statistics and Proxies. It also creates the views and stored programs that replication does not migrate.
 //!
 //! [`review`] only reads. The rules are in `dm-cutover`; this crate asks the servers, and words the findings.
 
@@ -9,6 +9,7 @@ mod fingerprint;
 mod objects;
 mod problem;
 mod program;
+mod proxies;
 mod schema;
 mod settings;
 mod statistics;
@@ -30,6 +31,7 @@ pub use self::{
     definitions::check_object,
     fingerprint::Fingerprint,
     program::{create, remove},
+    proxies::review_proxies,
     settings::session_differences,
     statistics::analyze,
 };

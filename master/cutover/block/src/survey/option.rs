@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_cutover::writers::{Class, Login, Proposal};
+use dm_cutover::writers::{Class, Login, Proposal, Session};
 use dm_cutover_machine::{
     checklist::{Finding, Severity},
     options::BlockKind,
@@ -55,6 +55,12 @@ impl<'a> BlockOption<'a> {
             (is_fatal, it.is_unfit, !it.proposal.stopped_others.is_empty(), n_passing)
         };
         if cost(&other) < cost(&self) { other } else { self }
+    }
+
+    /// Whether `session` is the application's, and the block ends it.
+    pub(super) fn ends(&self, site: &Site<'_>, session: &Session) -> bool {
+        let may_be_own = session.user == site.source.config.from.user && !session.uses(&site.census.footprint);
+        !may_be_own && self.proposal.ends_any(std::slice::from_ref(session), site.census.logins())
     }
 
     /// Who writes, and what the block does.

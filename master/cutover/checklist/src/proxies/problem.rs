@@ -1,0 +1,87 @@
+//! Why the proxies cannot move the application, each with its code and fix.
+
+use dm_cutover_machine::checklist::Severity;
+use dm_model::error::{Class, Code, Coded, Level, Scope};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Problem {
+    #[error("dm-proxy {name} has not reported its sessions: {reason}")]
+    Silent { name: String, reason: String },
+    #[error("the task has several sources, and dm-proxy moves sessions only from one server to another")]
+    SeveralSources,
+    #[error("the task merges shards into {tables}, and dm-proxy does not rewrite statements")]
+    Merged { tables: String },
+    #[error("the task renames {tables}, and dm-proxy does not rewrite statements")]
+    Renamed { tables: String },
+    #[error("`--block external` would let clients that bypass dm-proxy write to the former source")]
+    Unblocked,
+    #[error("{sessions} {obstacle}")]
+    Sessions { obstacle: Obstacle, sessions: String },
+}
+
+/// What is the matter with a session. Sessions with equal obstacles share a finding.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error("used {0}, which the task does not migrate")]
+    StaysBehind(String),
+    #[error("cannot log in to the target: {0}")]
+    Login(String),
+    #[error("cannot move: {0}")]
+    Pinned(String),
+    #[error("cannot move: an idle transaction is open, which has neither written nor locked")]
+    IdleTransaction,
+    #[error("may outlast a hold: {0}")]
+    Busy(String),
+    #[error("would be closed: {0}")]
+    Closed(String),
+}
+
+impl Obstacle {
+    pub(super) fn severity(&self) -> Severity {
+        match self {
+            Self::StaysBehind(_) | Self::Login(_) | Self::Pinned(_) | Self::IdleTransaction => Severity::Blocks,
+            Self::Busy(_) | Self::Closed(_) => Severity::Warning,
+        }
+    }
+
+    fn code(&self) -> (u32, &'static str) {
+        match self {
+            Self::StaysBehind(_) => (
+                61922,
+                "Add these tables to the task, or connect these clients directly to the source. If they no longer need the tables, add `--accept proxies`.",
+            ),
+            Self::Login(_) => (
+                61923,
+                "Give the target an unlocked account with the same password, which admits the proxy's host. If the proxy does not know the password, add it to its `--password-file`.",
+            ),
+            Self::Pinned(_) => (
+                61924,
+                "End these sessions, or add `--close-sessions`. If that state is brief, add `--accept proxies`, and the hold waits for its end.",
+            ),
+            Self::IdleTransaction => (
+                61925,
+                "Add `--move-idle-transactions`. These transactions then continue on the target with a new snapshot.",
+            ),
+            Self::Busy(_) => (
+                61926,
+                "Wait until they have finished, or add `--close-sessions`. Otherwise the cutover repeats its hold until `--max-downtime` is over.",
+            ),
+            Self::Closed(_) => (61927, "Make sure that these clients reconnect, or end them before the cutover."),
+        }
+    }
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Silent { .. } => (61904, "Start it again. Remove it only if it is gone for good."),
+            Self::SeveralSources | Self::Merged { .. } | Self::Renamed { .. } => (
+                61920,
+                "Point the application at the source again, and stop the proxies. Then move the traffic with `--switch-command`.",
+            ),
+            Self::Unblocked => (61921, "Omit `--block`. The sessions of the proxies do not notice the block."),
+            Self::Sessions { obstacle, .. } => obstacle.code(),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
