@@ -355,6 +355,9 @@ pub(crate) struct ListMember {
     /// List the workers only
     #[arg(short = 'w', long)]
     pub(crate) worker: bool,
+    /// List the proxies only
+    #[arg(long)]
+    pub(crate) proxy: bool,
     /// List only the members with these names, comma separated
     #[arg(short = 'n', long, value_delimiter = ',')]
     pub(crate) name: Vec<String>,
@@ -371,6 +374,9 @@ pub(crate) struct OfflineMember {
     /// The member is a worker
     #[arg(short = 'w', long)]
     pub(crate) worker: bool,
+    /// The member is a silent dm-proxy; make sure first that its process is dead
+    #[arg(long, conflicts_with_all = ["master", "worker"])]
+    pub(crate) proxy: bool,
     /// Name of the member, as in list-member
     #[arg(short = 'n', long)]
     pub(crate) name: String,

@@ -8,6 +8,7 @@ mod driver;
 mod evaluation;
 mod handover;
 mod problem;
+pub(crate) mod proxies;
 pub(crate) mod requests;
 mod run;
 mod session;

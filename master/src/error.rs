@@ -118,6 +118,10 @@ pub enum Error {
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
     BadArgument { what: &'static str, text: String },
+    #[error("dm-proxy {name} is still running")]
+    ProxyRuns { name: String },
+    #[error("no dm-proxy named {name} is attached")]
+    ProxyUnknown { name: String },
     #[error("task {task} only copies, so it can neither validate continuously nor repair rows")]
     CopyOnly { task: String },
     #[error("task {task} only writes a dump, so it has no target")]
@@ -292,6 +296,10 @@ impl Coded for Error {
             ),
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
+            }
+            Self::ProxyRuns { .. } => master(61902, Level::Medium, "Stop it with SIGTERM; it then removes itself."),
+            Self::ProxyUnknown { .. } => {
+                master(61903, Level::Medium, "Run `dmctl list-member --proxy`, which shows the names.")
             }
             Self::CutOver => master(
                 60969,

@@ -6,6 +6,7 @@
 pub(crate) mod audit;
 mod member_config;
 mod meta;
+mod proxy;
 mod response;
 mod session;
 
@@ -15,6 +16,7 @@ use axum::response::IntoResponse;
 use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
     pb::{audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer},
+    proxy::proxies_server::ProxiesServer,
     session::session_server::SessionServer,
 };
 use dm_runtime::serve;
@@ -41,6 +43,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
     let audit = AuditLogServer::new(service.clone());
+    let proxies = ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let session = SessionServer::new(service)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -48,6 +51,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
         .add_service(meta)
         .add_service(audit)
         .add_service(session)
+        .add_service(proxies)
         .into_axum_router()
         .route_layer(axum::middleware::from_fn(only_grpc))
 }

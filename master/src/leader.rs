@@ -38,8 +38,8 @@ use crate::{
     context::Context,
     error::Error,
     leader_state::{
-        LeaderState, now, placements::Placements, progress, progress::ProgressQueue, sessions::Sessions,
-        statuses::Statuses,
+        LeaderState, now, placements::Placements, progress, progress::ProgressQueue, proxies::Proxies,
+        sessions::Sessions, statuses::Statuses,
     },
 };
 
@@ -114,6 +114,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
         statuses: Statuses::default(),
         placements: Placements::new(now()),
         progress: ProgressQueue::default(),
+        proxies: Proxies::default(),
         statements: dm_statement_job::Jobs::default(),
         cancel: CancellationToken::new(),
     }))

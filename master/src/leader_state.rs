@@ -6,6 +6,7 @@
 pub(crate) mod observation;
 pub mod placements;
 pub mod progress;
+pub mod proxies;
 pub mod report;
 pub mod sessions;
 pub mod statuses;
@@ -17,7 +18,7 @@ use dm_runtime::clock;
 use dm_state::{Command, State, scheduler::Millis};
 use tokio_util::sync::CancellationToken;
 
-use self::{placements::Placements, progress::ProgressQueue, sessions::Sessions, statuses::Statuses};
+use self::{placements::Placements, progress::ProgressQueue, proxies::Proxies, sessions::Sessions, statuses::Statuses};
 use crate::{
     cluster::{AppliedCommand, Cluster},
     error::Error,
@@ -32,6 +33,7 @@ pub struct LeaderState {
     pub placements: Placements,
     pub progress: ProgressQueue,
     pub statements: dm_statement_job::Jobs,
+    pub proxies: Proxies,
     pub cancel: CancellationToken,
 }
 

@@ -3,6 +3,7 @@
 //!
 //! * [`pb`] — between dmctl or other clients and a master. Names and field names are DM's: they appear in the JSON.
 //! * [`session`] — a worker's stream to the leader.
+//! * [`proxy`] — a dm-proxy's stream to the leader.
 //! * [`meta`] — the replicated key-value store.
 //! * [`raft`] — between masters. [`raftlog`] — log entries and snapshots on disk.
 //!
@@ -31,6 +32,12 @@ mod dm {
         tonic::include_proto!("dm.session");
     }
 
+    /// Proxies and the leader.
+    pub mod proxy {
+        #![allow(unreachable_pub, clippy::all)]
+        tonic::include_proto!("dm.proxy");
+    }
+
     /// The replicated key-value space.
     pub mod meta {
         #![allow(unreachable_pub, clippy::all)]
@@ -50,7 +57,7 @@ mod dm {
     }
 }
 
-pub use dm::{meta, raft, raftlog, session};
+pub use dm::{meta, proxy, raft, raftlog, session};
 pub use pass_through::PassedOn;
 
 /// Descriptors of all messages, as an encoded `FileDescriptorSet`.

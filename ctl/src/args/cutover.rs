@@ -21,6 +21,7 @@ const EXAMPLES: &str = "Examples:
   dmctl cutover shop-back";
 
 const EXISTING: &str = "An existing cutover";
+const PROXY: &str = "With dm-proxy";
 const OPERATIONS: [&str; 7] = ["status", "abort", "continues", "forget", "abandon", "fall_back", "done"];
 
 #[derive(Debug, Args)]
@@ -112,6 +113,15 @@ pub(crate) struct OptionFlags {
     /// How long the master watches the former source for writes [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     watch: Option<Duration>,
+    /// How long the proxies wait for open transactions, before they release everybody and try again [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration, help_heading = PROXY)]
+    max_hold: Option<Duration>,
+    /// Close the sessions that cannot move, also in a rehearsal
+    #[arg(long, help_heading = PROXY)]
+    close_sessions: bool,
+    /// Move open transactions that have neither written nor locked; they get a new snapshot
+    #[arg(long, help_heading = PROXY)]
+    move_idle_transactions: bool,
 }
 
 #[derive(Args)]
@@ -152,6 +162,9 @@ impl CutoverArgs {
             quiet_ms: millis(flags.quiet_time),
             timeout_ms: millis(flags.timeout),
             watch_ms: millis(flags.watch),
+            max_hold_ms: millis(flags.max_hold),
+            close_sessions: flags.close_sessions,
+            move_idle_transactions: flags.move_idle_transactions,
         }
     }
 }

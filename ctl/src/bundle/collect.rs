@@ -26,7 +26,8 @@ type Reply<M> = Result<Response<M>, Status>;
 pub(crate) async fn cluster(bundle: &mut Bundle, addrs: &[String], connect: impl AsyncFn(&String) -> Result<Client>) {
     let list = async |addr| {
         let mut client = connect(addr).await?;
-        let request = pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, names: Vec::new() };
+        let request =
+            pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, ..Default::default() };
         anyhow::Ok((response(client.list_member(request).await)?, client))
     };
     let mut reached = Vec::new();
@@ -96,7 +97,7 @@ async fn members(bundle: &mut Bundle, masters: &[Client], lists: Vec<pb::ListMem
         match group {
             Member::Master(group) => all.extend(group.masters.into_iter().map(|it| ("masters", it.name))),
             Member::Worker(group) => all.extend(group.workers.into_iter().map(|it| ("workers", it.name))),
-            Member::Leader(_) | Member::Placement(_) => {}
+            Member::Leader(_) | Member::Placement(_) | Member::Proxy(_) => {}
         }
     }
     let read = async |(folder, name): &(&str, String)| {

@@ -75,6 +75,7 @@ impl Page {
             table(["STEP", "STATE", "TIME", ""], status.steps.iter().map(step)),
             self.pause(status),
             list("Servers", servers(status)),
+            super::members::proxies(&status.proxies),
             list("Files", paths),
             section("Findings", findings),
             section("Outstanding commands", self.outstanding(status, commands)),
@@ -127,7 +128,13 @@ impl Page {
         };
         let wait =
             (!status.waiting_for.is_empty()).then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
-        pause.into_iter().chain(wait).collect::<Vec<_>>().join("\n")
+        let holds = (status.holds > 1).then(|| {
+            format!(
+                "That was attempt {} of the proxies; each earlier one paused writes for up to --max-hold.",
+                status.holds
+            )
+        });
+        pause.into_iter().chain(holds).chain(wait).collect::<Vec<_>>().join("\n")
     }
 
     /// The next steps say what to do about them.

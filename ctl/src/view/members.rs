@@ -1,6 +1,6 @@
 //! The answer of `list-member`: one table for each kind of member.
 
-use dm_proto::pb::{ListMemberResponse, WorkerInfo, members::Member};
+use dm_proto::pb::{ListMemberResponse, ProxyInfo, WorkerInfo, members::Member};
 
 use super::{
     error,
@@ -21,6 +21,8 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
         Member::Worker(all) => {
             page([table(["WORKER", "STATE", "ADDRESS", "SOURCES"], all.workers.into_iter().map(worker)), all.msg])
         }
+        Member::Proxy(all) if all.proxies.is_empty() => "No dm-proxy is attached.".to_owned(),
+        Member::Proxy(all) => page([proxies(&all.proxies), all.msg]),
         Member::Placement(all) => page([
             table(["SOURCE", "WORKER", "WHY"], all.sources.into_iter().map(|it| [it.source, it.worker, it.why])),
             table(
@@ -31,6 +33,27 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
         ]),
     });
     page(parts.chain([response.msg.clone()]))
+}
+
+pub(super) fn proxies(all: &[ProxyInfo]) -> String {
+    let row = |it: ProxyInfo| {
+        let state = match it.state.as_str() {
+            state @ ("silent" | "contradicted") => bad(state),
+            state if it.draining => notable(format!("{state}, draining")),
+            "forwarding" => good("forwarding"),
+            state => notable(state),
+        };
+        let reported = |text: String| if it.side.is_empty() { String::new() } else { text };
+        [
+            it.name,
+            state,
+            it.addr,
+            it.task,
+            reported(format!("{} {}", it.side, it.server)),
+            reported(it.sessions.to_string()),
+        ]
+    };
+    table(["PROXY", "STATE", "ADDRESS", "TASK", "SERVER", "SESSIONS"], all.iter().cloned().map(row))
 }
 
 fn worker(worker: WorkerInfo) -> [String; 4] {

@@ -4,12 +4,12 @@ pub(crate) mod leader;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_model::{MasterName, WorkerName};
+use dm_model::{MasterName, WorkerName, shell_word};
 use dm_proto::pb::{self, master_client::MasterClient, members::Member};
 use dm_raft::node::{Leadership, SlowDisk};
 use dm_state::{
     Command, State,
-    command::{RetireMaster, RetireWorker},
+    command::{DetachProxies, RetireMaster, RetireWorker},
     state::WorkerStage,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -17,8 +17,13 @@ use tracing::info;
 
 use super::{ApiError, StateView, placement};
 use crate::{
-    authorization::Caller, cluster::client_address, context::Context, error::Error, forward::marked, leader::evict,
-    leader_state::LeaderState,
+    authorization::Caller,
+    cluster::client_address,
+    context::Context,
+    error::Error,
+    forward::marked,
+    leader::evict,
+    leader_state::{LeaderState, proxies},
 };
 
 pub(crate) fn list(
@@ -26,7 +31,7 @@ pub(crate) fn list(
     view: &StateView,
     request: pb::ListMemberRequest,
 ) -> Result<pb::ListMemberResponse, ApiError> {
-    let all = !request.leader && !request.master && !request.worker && !request.why;
+    let all = !request.leader && !request.master && !request.worker && !request.proxy && !request.why;
     let named = |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
     let mut members = Vec::new();
     if all || request.leader {
@@ -37,6 +42,11 @@ pub(crate) fn list(
     }
     if all || request.worker {
         members.push(Member::Worker(workers(view, &named)));
+    }
+    let proxies = proxies(view, &named);
+    let is_complete = all || (request.leader && request.master && request.worker);
+    if request.proxy || (is_complete && !proxies.proxies.is_empty()) {
+        members.push(Member::Proxy(proxies));
     }
     if request.why {
         members.push(Member::Placement(placement::why(context, view)));
@@ -115,6 +125,17 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
     pb::ListWorkerMember { msg: String::new(), workers }
 }
 
+fn proxies(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListProxyMember {
+    let all = view.state().routes().flat_map(|route| proxies::list(route, view.leading().map(|it| &it.proxies)));
+    let proxies: Vec<_> = all.filter(|it| named(&it.name)).collect();
+    let advice = proxies.iter().filter_map(|pb::ProxyInfo { name, state, server, .. }| match state.as_str() {
+        "silent" => Some(format!("A cutover needs {name}. If it is gone for good: dmctl offline-member --proxy --name {}", shell_word(name))),
+        "contradicted" => Some(format!("{name} stays on {server}, because the masters' backup may lack a cutover. After a restart it follows the backup.")),
+        _ => None,
+    });
+    pb::ListProxyMember { msg: advice.collect::<Vec<_>>().join("\n"), proxies }
+}
+
 pub(crate) async fn offline(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -123,7 +144,8 @@ pub(crate) async fn offline(
     let done = match request.r#type.as_str() {
         "worker" => offline_worker(leading, &request.name).await,
         "master" => offline_master(context, leading, &request.name).await,
-        other => Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker" }),
+        "proxy" => offline_proxy(leading, request.name).await,
+        other => Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker, proxy" }),
     };
     Ok(done?)
 }
@@ -132,6 +154,19 @@ async fn offline_worker(leading: &LeaderState, name: &str) -> Result<(), Error> 
     let name =
         WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })?;
     leading.propose(Command::RetireWorker(RetireWorker { name })).await?;
+    Ok(())
+}
+
+/// Removes the silent processes of this name.
+async fn offline_proxy(leading: &LeaderState, name: String) -> Result<(), Error> {
+    let state = leading.read().await?;
+    let named = state.routes().flat_map(|route| &route.proxies).filter(|it| it.name == name);
+    let (heard, silent): (Vec<_>, Vec<_>) = named.partition(|it| leading.proxies.hears(it));
+    if silent.is_empty() {
+        return Err(if heard.is_empty() { Error::ProxyUnknown { name } } else { Error::ProxyRuns { name } });
+    }
+    let instances = silent.into_iter().map(|it| it.instance_uuid.clone()).collect();
+    leading.propose(Command::DetachProxies(DetachProxies { instances })).await?;
     Ok(())
 }
 

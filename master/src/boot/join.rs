@@ -44,7 +44,7 @@ async fn ask(dialer: &Dialer, addr: &str) -> Result<Vec<String>, String> {
         .into_iter()
         .filter_map(|member| match member.member? {
             Member::Master(masters) => Some(masters.masters),
-            Member::Leader(_) | Member::Worker(_) | Member::Placement(_) => None,
+            Member::Leader(_) | Member::Worker(_) | Member::Placement(_) | Member::Proxy(_) => None,
         })
         .flatten()
         .flat_map(|master| master.peer_ur_ls)

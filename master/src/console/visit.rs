@@ -86,7 +86,8 @@ impl Visit {
     }
 
     pub(super) async fn members(&self) -> Result<Members, Failure> {
-        let request = pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, names: Vec::new() };
+        let request =
+            pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, ..Default::default() };
         Ok(self.api().list_member(self.caller.request(request)).await?.into_inner().into())
     }
 }

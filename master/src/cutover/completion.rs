@@ -1,6 +1,6 @@
 //! The steps after the commit point. Each needs only the record, and is repeated until it succeeds, by any leader.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dm_cutover::rollback_plan::reverse_source_id;
@@ -65,7 +65,8 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
     Ok(())
 }
 
-pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
+/// `held`: the proxies' connections to the former source, as far as this leader knows them.
+pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeSet<u64>) -> Result<()> {
     let cutover = &record.cutover;
     let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
     // An earlier start with an unknown outcome is decided first. Starting the task anew would apply its changes twice.
@@ -75,7 +76,7 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
     }
     let mut source = session::source(run, 0).await?;
     for block in &cutover.plan.blocks {
-        Box::pin(dm_write_block::admit_reverse(&mut source, block)).await?;
+        Box::pin(dm_write_block::admit_reverse(&mut source, block, held)).await?;
     }
     // The target's binlog already has the rows that its own triggers write.
     for trigger in cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {

@@ -3,7 +3,7 @@
 //! A step is dropped as soon as the machine decides otherwise. If a proposal fails, the next decision is made from the
 //! record as it is then, so an entry with an unknown outcome needs no handling.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use dm_cutover_machine::{
     Cause, Cutover, Event, Next, Step, View,
@@ -22,6 +22,7 @@ use super::{
     completion,
     handover::{self, Checked, Prepared},
     problem::Problem,
+    proxies,
     run::{self, Run},
     undo,
 };
@@ -39,6 +40,8 @@ enum Memory {
     Empty,
     Checked(Box<Checked>),
     Prepared(Box<Prepared>),
+    /// The IDs of the connections that proxies have held in the former source.
+    Opened(BTreeSet<u64>),
 }
 
 pub(super) fn has_work(cutover: &Cutover) -> bool {
@@ -145,6 +148,11 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
         (Step::Prepare, Memory::Checked(checked)) => {
             *memory = Memory::Prepared(Box::new(Box::pin(handover::prepare(run, record, *checked)).await?));
         }
+        (Step::Hold, Memory::Prepared(mut prepared)) => {
+            let event = Box::pin(prepared.hold(run)).await?;
+            *memory = Memory::Prepared(prepared);
+            return Ok(event);
+        }
         (Step::Block, Memory::Prepared(mut prepared)) => {
             prepared.block(run, cutover).await?;
             *memory = Memory::Prepared(prepared);
@@ -158,14 +166,22 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             *memory = Memory::Prepared(prepared);
             return Ok(Event::Commit(point));
         }
-        (Step::Prepare | Step::PauseTraffic | Step::Block | Step::Drain | Step::HandOver, _) => {
+        (Step::Prepare | Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver, _) => {
             return Ok(Event::Undo(Cause::LeaderChanged));
         }
-        (Step::Open, Memory::Prepared(prepared)) => completion::open(run, cutover, Some(prepared.target)).await?,
+        (Step::Open, Memory::Prepared(prepared)) => {
+            completion::open(run, cutover, Some(prepared.target)).await?;
+            *memory = Memory::Opened(prepared.held.unwrap_or_default());
+        }
         (Step::Open, _) => completion::open(run, cutover, None).await?,
-        (Step::Finish, _) => Box::pin(completion::finish(run, record, &point)).await?,
-        (Step::Reverse, _) => Box::pin(completion::reverse(run, record)).await?,
+        (Step::Finish, kept) => {
+            Box::pin(completion::finish(run, record, &point)).await?;
+            *memory = kept;
+        }
+        (Step::Reverse, Memory::Opened(held)) => Box::pin(completion::reverse(run, record, &held)).await?,
+        (Step::Reverse, _) => Box::pin(completion::reverse(run, record, &BTreeSet::new())).await?,
         (Step::Watch, _) => Box::pin(completion::watch(run, record, &point)).await?,
+        (Step::Recall, _) => proxies::recall(run).await?,
         (Step::Restore, _) => Box::pin(undo::restore(run, record)).await?,
         (Step::Unblock, _) => Box::pin(undo::unblock(run, cutover)).await?,
         (Step::Revert, _) => Box::pin(undo::revert(run, record)).await?,

@@ -65,16 +65,19 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     migration.say("the comparison of schemas, objects, accounts and settings");
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
-    let (target_restrictions, of_target) =
+    let (target_restrictions, mut of_writers) =
         Box::pin(dm_write_block::survey_target(migration, inherited(&state, migration))).await?;
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
     });
-    let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks.collect::<Vec<_>>())).await?;
+    let own_locks: Vec<_> = own_locks.collect();
+    let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks)).await?;
     let last = status.leading.statements.last(&migration.task);
     let throttles = super::statements::throttles(&state, &migration.task);
-    let statements = dm_statement_job::checklist_item(migration, &inventory, status, throttles, last.as_deref()).await;
+    let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
+    let statements =
+        dm_statement_job::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
     let key = status.context.secret_key.as_ref();
     let mut way_back = Box::pin(dm_reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
@@ -83,8 +86,16 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     }
     let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
     let survey = Box::pin(dm_write_block::survey(migration, &inventory, starts_reverse)).await?;
-    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_target].concat());
+    let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
+    // The sessions of a silent proxy cannot be told from those that bypass it.
+    if !proxies.is_empty() && proxies.iter().all(|(_, census)| census.is_ok()) {
+        let proxied = proxies.iter().flat_map(|(_, census)| census).flat_map(|it| &it.sessions);
+        let proxied = proxied.map(|it| it.connection).collect();
+        of_writers.extend(Box::pin(survey.bypassers(migration, &proxied)).await?);
+    }
+    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat());
     let mut items = [vec![data.item, statements, writers, way_back.item], review.items].concat();
+    items.extend(Box::pin(dm_checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
     items.sort_by_key(|item| item.topic);
     let running =
         state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);

@@ -1,7 +1,7 @@
 //! The steps up to the commit point. They run once, on the leader that began the cutover, and pass their connections and
 //! observations on in memory. Any of them may be dropped at any time; the undo needs only the record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_checklist::Fingerprint;
 use dm_cutover_machine::{
@@ -20,6 +20,7 @@ use futures::future::try_join_all;
 use super::{
     evaluation::{Evaluation, LocalStatus, data, evaluate},
     problem::Problem,
+    proxies,
     run::{self, PART_BYTES, Run},
     session,
 };
@@ -43,6 +44,10 @@ pub(super) struct Prepared {
     drain: Drain,
     watch: Watch,
     ends: BTreeMap<SourceId, (String, Location)>,
+    /// The dm-proxy processes that have their standby connections.
+    proxies: BTreeSet<String>,
+    /// The source's IDs of the connections that they hold. `None` without a hold.
+    pub(super) held: Option<BTreeSet<u64>>,
     /// Nobody may pause, resume or update the task meanwhile.
     _latch: Latch,
 }
@@ -85,6 +90,8 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Chec
     Box::pin(dm_checklist::analyze(migration, &checked.inventory)).await?;
     let mut target = session::target(run).await?;
     create_all(run, &mut target, &record.cutover, Role::Passive).await?;
+    migration.say("the proxies to connect to the target");
+    let proxies = Box::pin(proxies::prepare(run)).await?;
     let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
     let latch = run.context.latches.take(&migration.task)?;
     if run::files_of(run.context, &run.leading.cluster.local(), &migration.task)? != record.subtasks {
@@ -92,17 +99,28 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Chec
     }
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
     let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
-    Ok(Prepared { checked, sources, target, drain, watch, ends: BTreeMap::new(), _latch: latch })
+    Ok(Prepared { checked, sources, target, drain, watch, ends: BTreeMap::new(), proxies, held: None, _latch: latch })
 }
 
 impl Prepared {
+    pub(super) async fn hold(&mut self, run: &Run<'_>) -> Result<Event> {
+        let (event, held) = proxies::hold(run, std::mem::take(&mut self.proxies)).await?;
+        self.watch.spare(held.clone());
+        self.held = Some(held);
+        Ok(event)
+    }
+
     pub(super) async fn block(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<()> {
-        let migration = &run.migration;
+        let (migration, held) = (&run.migration, self.held.as_ref());
         let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
             let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-            Box::pin(dm_write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?)).await
+            Box::pin(dm_write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?, held))
+                .await
         });
-        try_join_all(blocks).await?;
+        let bypassers: Vec<_> = try_join_all(blocks).await?.into_iter().flatten().collect();
+        if !bypassers.is_empty() {
+            run.propose(Event::Found(bypassers)).await?;
+        }
         self.ends = Box::pin(self.watch.mark(migration)).await?;
         Ok(())
     }

@@ -18,6 +18,12 @@ pub(super) enum Problem {
     Refused { reason: String },
     #[error("the task cannot replicate again, because the target {target} does not answer")]
     DeadTarget { target: String },
+    #[error("task {task} merges {n_sources} sources, and dm-proxy moves sessions only from one server to another")]
+    SeveralSources { task: String, n_sources: usize },
+    #[error("dm-proxy {name} cannot prepare its sessions: {reason}")]
+    ProxyUnprepared { name: String, reason: String },
+    #[error("sessions that could not move were closed: {sessions}")]
+    SessionsClosed { sessions: String },
 }
 
 impl Coded for Problem {
@@ -31,6 +37,13 @@ impl Coded for Problem {
             }
             Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover TASK --rehearse`."),
             Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
+            Self::SeveralSources { .. } => {
+                (61901, "Cut over without a proxy, and move the traffic with --switch-command.")
+            }
+            Self::ProxyUnprepared { .. } => {
+                (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")
+            }
+            Self::SessionsClosed { .. } => (61905, "Check that these clients have connected again."),
             Self::Refused { .. } => (
                 61605,
                 "If the application needs it, adapt its part of the objects or restore-source script, and run that.",

@@ -13,6 +13,7 @@ use dm_cutover_proof::Effort;
 use dm_inventory::Failure;
 use dm_model::TaskName;
 use dm_proto::pb::{self, CutoverOp};
+use dm_proxy_gate::Policy;
 use dm_rules::{CaseSensitivity, pattern::Wildcard};
 use dm_runtime::clock;
 use dm_state::{
@@ -271,6 +272,11 @@ fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
         quiet_ms: or_default(given.quiet_ms, default.quiet_ms),
         timeout_ms: or_default(given.timeout_ms, default.timeout_ms),
         watch_ms: or_default(given.watch_ms, default.watch_ms),
+        proxies: Policy {
+            max_hold_ms: or_default(given.max_hold_ms, default.proxies.max_hold_ms),
+            closes_pinned: given.close_sessions,
+            moves_idle_transactions: given.move_idle_transactions,
+        },
         ..default
     })
 }

@@ -59,7 +59,8 @@ pub(crate) async fn check(
     let (own_context, leading) = (context.clone(), Arc::clone(leading));
     context.tasks.spawn("check-statements", async move {
         let status = LocalStatus { context: &own_context, leading: &leading, task: &migration.task };
-        job.run(&migration, &status, throttles, time_limit).await;
+        let proxied = leading.proxies.workloads(&leading.cluster.local(), &migration.task).await;
+        job.run(&migration, &status, throttles, proxied, time_limit).await;
     });
     Ok(pb::StatementCheckResponse { result: true, check, ..Default::default() })
 }

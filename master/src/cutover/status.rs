@@ -14,7 +14,7 @@ use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 
 use super::completion::WAY_BACK;
-use crate::context::Context;
+use crate::{context::Context, leader_state::proxies};
 
 /// Changes whenever the status does, apart from its clocks.
 pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
@@ -29,6 +29,8 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
     let began_at = cutover.outage_began_at();
     let point = cutover.commit_point.as_ref();
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
+    let leading = context.leading.borrow().clone();
+    let proxies = state.route(&cutover.task).map(|route| proxies::list(route, leading.as_ref().map(|it| &it.proxies)));
     let mut status = pb::CutoverStatus {
         task: cutover.task.to_string(),
         id: cutover.id.0,
@@ -54,6 +56,8 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         findings: cutover.findings.iter().map(finding).collect(),
         sources: sources(record),
         target: record.target_address.clone(),
+        proxies: proxies.unwrap_or_default(),
+        holds: cutover.holds.map_or(0, |it| it.attempt),
         target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
         reverse_task: if is_reversing(state, record) { record.opposite.to_string() } else { String::new() },
         scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
@@ -187,6 +191,9 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
         (None, _) if status.superseded => {
             "The application was moved to the target, and has moved back since.".to_owned()
         }
+        (None, Stage::Blocking) if cutover.step == Some(Step::Hold) => {
+            format!("The proxies are trying to hold their sessions (attempt {}).", status.holds)
+        }
         (None, Stage::Blocking) => {
             "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned()
         }
@@ -210,6 +217,10 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
             let reason = match cause {
                 Cause::NotReady => "The checklist blocks the cutover.".to_owned(),
                 Cause::Failed(step) => format!("The cutover has failed in the step \"{}\".", step.title()),
+                Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
+                    "No hold was complete within {}; the last one waited for {waiting_for}.",
+                    seconds(status.max_downtime_ms)
+                ),
                 Cause::TimedOut { step, waiting_for } => format!(
                     "The outage reached its limit of {} in the step \"{}\", which waited for {}.",
                     seconds(status.max_downtime_ms),
@@ -281,7 +292,15 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
     }
     match (&cutover.undo, cutover.stage()) {
         (None, Stage::Committed | Stage::Done) if !status.superseded => {
-            if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
+            if !status.proxies.is_empty() {
+                advise(
+                    &format!(
+                        "Whenever convenient, point the application to the target, {}, and stop dm-proxy.",
+                        status.target
+                    ),
+                    String::new(),
+                );
+            } else if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
                 advise(&format!("Point the application to the target, {}.", status.target), String::new());
             }
             if status.scripts.iter().any(|name| name == "object-grants")
@@ -305,8 +324,14 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 advise("To return to the source, and discard what was written to the target:", own(" --abandon"));
             }
         }
-        (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) => {
+        (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) if status.proxies.is_empty() => {
             advise(&format!("Point the application to the source, {}.", source_addresses(status)), String::new());
+        }
+        (Some(Cause::TimedOut { step: Step::Hold, .. }), Stage::Undone) => {
+            advise(
+                "End those sessions, give them longer with --max-hold, or let the proxies close them:",
+                own(" --close-sessions"),
+            );
         }
         (Some(Cause::TimedOut { .. }), Stage::Undone) => {
             advise("Remove the cause or raise --max-downtime, and measure the pause:", own(" --rehearse"));

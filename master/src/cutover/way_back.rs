@@ -47,6 +47,9 @@ pub(super) async fn possible_loss(
     if cutover.has_entered(Step::Reverse) && cutover.programs.iter().any(|it| it.role == Role::SourceTrigger) {
         lines.push("The source gets the triggers that it had at the cutover.".to_owned());
     }
+    if state.route(&cutover.task).is_some_and(|route| !route.proxies.is_empty()) {
+        lines.push("The proxies will close their sessions, and send new ones to the source.".to_owned());
+    }
     if !loss.is_target_alive {
         if *cause == Cause::Abandoned {
             return Err(Problem::DeadTarget { target: record.target_address.clone() }.into());

@@ -68,7 +68,9 @@ impl Error {
             | Self::CopyOnly { .. }
             | Self::NoTarget { .. }
             | Self::CutOver
+            | Self::ProxyRuns { .. }
             | Self::NoCutover { .. }
+            | Self::ProxyUnknown { .. }
             | Self::SharedTable { .. }
             | Self::ChangesNotValidated { .. }
             | Self::CopyRules { .. }
@@ -148,6 +150,7 @@ fn rejection_kind(rejection: &Rejection) -> ErrorKind {
         | Rejection::NotUnlocked { .. }
         | Rejection::CutoverRunning { .. }
         | Rejection::CutOver { .. }
+        | Rejection::RouteDiffers { .. }
         | Rejection::CutoverRefuses { .. }
         | Rejection::MetaDiffers { .. }
         | Rejection::TooMany { .. }

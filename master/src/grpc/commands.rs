@@ -138,6 +138,7 @@ commands! {
         MetaGet       Admin;
         Attach        Worker;
         AskLock       Worker;
+        AttachProxy   Worker;
     }
 
     @by_hand {

@@ -14,6 +14,7 @@ pub mod meta_kv;
 pub mod operator;
 pub mod placement;
 pub mod progress;
+pub mod route;
 pub mod session;
 pub mod shard;
 pub mod source;

@@ -26,6 +26,7 @@ pub use crate::apply::{
     operator::{ConsumeOperators, PutOperator, RemoveOperators, Selection},
     placement::{SetDrained, SetRebalancing},
     progress::{ProgressReport, ReportProgress},
+    route::{AttachProxy, DetachProxies},
     session::{CloseSession, ExpireSessions, OpenSession, RegisterWorker, RetireWorker},
     shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource, SetRelay},
@@ -39,7 +40,7 @@ pub use crate::apply::{
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers.
+/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies.
 pub const COMMAND_VERSION: u32 = 5;
 
 /// The content of a log entry with a command.
@@ -171,6 +172,8 @@ commands! {
     BeginCutover         5  Refuse
     AdvanceCutover       5  Accept
     ForgetCutover        5  Accept
+    AttachProxy          5  Accept
+    DetachProxies        5  Accept
     // key-value space
     PutMeta              1  Refuse
     CasMeta              1  Refuse

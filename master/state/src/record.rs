@@ -5,12 +5,14 @@
 
 pub mod cutover;
 pub mod member;
+pub mod route;
 pub mod source;
 pub mod task;
 pub mod worker;
 
 pub use cutover::{CutoverRecord, SubtaskFiles};
 pub use member::{ClusterRecord, Master, MasterAddresses};
+pub use route::{Direction, Proxy, Route};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{
     Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, OwnershipRecord, ReportedProgress,

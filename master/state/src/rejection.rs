@@ -91,6 +91,10 @@ pub enum Rejection {
     CutOver { task: TaskName },
     #[error("the cutover of task {task} cannot do that: {refusal}")]
     CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::Refusal },
+    #[error(
+        "the proxies of task {task} would move the application from {from} to {to}, but the task has other servers"
+    )]
+    RouteDiffers { task: TaskName, from: String, to: String },
 
     /// `present` is the revision that wrote the value that is there.
     #[error("key has another value than expected")]
@@ -144,6 +148,7 @@ impl Rejection {
             | Self::CutoverRunning { .. }
             | Self::CutOver { .. }
             | Self::CutoverRefuses { .. }
+            | Self::RouteDiffers { .. }
             | Self::MetaDiffers { .. }
             | Self::TooLarge { .. }
             | Self::TooMany { .. }
@@ -204,6 +209,10 @@ impl Coded for Rejection {
             Self::CutoverRefuses { .. } => {
                 (61601, "Run `dmctl cutover TASK --status`, which shows the commands that apply now.")
             }
+            Self::RouteDiffers { .. } => (
+                61900,
+                "Stop all proxies that `dmctl list-member --proxy` shows for the task, and then start them again.",
+            ),
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {
                 (60411, "Please take the member off with `offline-member` and join it again.")

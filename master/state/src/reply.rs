@@ -118,6 +118,7 @@ pub struct Touched {
     pub subtasks: BTreeSet<SubtaskId>,
     /// Tasks whose cutover has changed.
     pub cutovers: BTreeSet<TaskName>,
+    pub routes: BTreeSet<TaskName>,
     pub meta_keys: BTreeSet<String>,
 }
 

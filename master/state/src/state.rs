@@ -24,7 +24,7 @@ pub use self::{
     validate::{Broken, Invariant},
     views::{MetaValue, SourceAssignment, WorkerStage},
 };
-use crate::record::{ClusterRecord, CutoverRecord, Master, Session, Source, Subtask, Task, Worker};
+use crate::record::{ClusterRecord, CutoverRecord, Master, Route, Session, Source, Subtask, Task, Worker};
 
 /// Everything the masters agree on. The default is the state before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -46,6 +46,7 @@ pub struct State {
     pub(crate) access: Arc<Rules>,
     pub(crate) audit: Arc<audit::Log>,
     pub(crate) cutovers: Arc<BTreeMap<TaskName, Arc<CutoverRecord>>>,
+    pub(crate) routes: Arc<BTreeMap<TaskName, Route>>,
 }
 
 /// A state as lists of records, sorted by key, as a snapshot contains it. Every record includes its own key.
@@ -70,6 +71,8 @@ pub struct Parts {
     pub audit: audit::Log,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cutovers: Vec<Arc<CutoverRecord>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
 }
 
 impl State {
@@ -100,6 +103,7 @@ impl State {
             access: (*self.access).clone(),
             audit: (*self.audit).clone(),
             cutovers: self.cutovers.values().cloned().collect(),
+            routes: self.routes.values().cloned().collect(),
         }
     }
 
@@ -123,6 +127,7 @@ impl State {
             access: Arc::new(parts.access),
             audit: Arc::new(parts.audit),
             cutovers: Arc::new(parts.cutovers.into_iter().map(|it| (it.cutover.task.clone(), it)).collect()),
+            routes: Arc::new(parts.routes.into_iter().map(|it| (it.task.clone(), it)).collect()),
         };
         if state.lengths() != lengths {
             return Err(Broken { invariant: Invariant::KeysUnique, object: "snapshot".to_owned() });
@@ -131,7 +136,7 @@ impl State {
         Ok(state)
     }
 
-    fn lengths(&self) -> [usize; 10] {
+    fn lengths(&self) -> [usize; 11] {
         [
             self.masters.len(),
             self.retired_stores.len(),
@@ -143,6 +148,7 @@ impl State {
             self.meta.len(),
             self.clients.len(),
             self.cutovers.len(),
+            self.routes.len(),
         ]
     }
 
@@ -154,7 +160,7 @@ impl State {
 }
 
 impl Parts {
-    fn lengths(&self) -> [usize; 10] {
+    fn lengths(&self) -> [usize; 11] {
         [
             self.masters.len(),
             self.retired_stores.len(),
@@ -166,6 +172,7 @@ impl Parts {
             self.meta.len(),
             self.clients.len(),
             self.cutovers.len(),
+            self.routes.len(),
         ]
     }
 }

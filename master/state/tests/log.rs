@@ -180,6 +180,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             subtask: id,
         }),
         38 => Command::PutMeta(PutMeta { key: a.to_string(), value: vec![b as u8] }),
+        49.. if c == 0 => proxy_command(a, b),
         49.. => cutover_command(a, b, state),
         47.. => access_command(a, b, state),
         40.. => shard_command(kind, a, b, state),
@@ -196,6 +197,17 @@ fn access_command(a: usize, b: usize, state: &State) -> Command {
         _ => Change::Grant { name: a.to_string(), role: Role::Admin, token: None },
     };
     Command::ChangeAccess(ChangeAccess { changes: vec![change], key: Digest::default() })
+}
+
+fn proxy_command(a: usize, b: usize) -> Command {
+    if b == 0 {
+        return Command::DetachProxies(DetachProxies { instances: vec![a.to_string()] });
+    }
+    let file = ConfigText::new("");
+    let files = SubtaskFiles { source: source(a), address: b.to_string(), source_file: file.clone(), task_file: file };
+    let servers = Some(Direction { task: task(a), files, target_address: String::new() });
+    let proxy = Proxy { name: "p".into(), instance_uuid: a.to_string(), address: b.to_string() };
+    Command::AttachProxy(AttachProxy { task: task(a), opposite: task(a ^ 1), proxy, is_new: true, servers })
 }
 
 fn cutover_command(a: usize, b: usize, state: &State) -> Command {

@@ -11,11 +11,12 @@ use crate::{
 };
 
 pub(crate) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOutput> {
-    let all = !args.leader && !args.master && !args.worker && !args.why;
+    let all = !args.leader && !args.master && !args.worker && !args.proxy && !args.why;
     let request = ListMemberRequest {
         leader: all || args.leader,
         master: all || args.master,
         worker: all || args.worker,
+        proxy: args.proxy,
         names: args.name,
         why: args.why,
     };

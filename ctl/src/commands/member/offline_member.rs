@@ -1,4 +1,4 @@
-//! `offline-member --master|--worker -n name`. The one command of DM that ends with 1 when the masters refuse.
+//! `offline-member --master|--worker|--proxy -n name`. The one command of DM that ends with 1 when the masters refuse.
 
 use anyhow::{Result, bail};
 use dm_proto::pb::OfflineMemberRequest;
@@ -16,6 +16,7 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         (true, false) => "master",
         (false, true) => "worker",
         (true, true) => bail!("should give only one of --master and --worker"),
+        (false, false) if args.proxy => "proxy",
         (false, false) => bail!("should give one of --master and --worker"),
     };
     let done = format!("Removed {kind} {} from the cluster.", args.name);

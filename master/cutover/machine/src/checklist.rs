@@ -21,11 +21,13 @@ pub enum Topic {
     Statements,
     Statistics,
     Writers,
+    /// Only for a task with a dm-proxy.
+    Proxies,
     WayBack,
 }
 
 impl Topic {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Data,
         Self::Schema,
         Self::Objects,
@@ -34,6 +36,7 @@ impl Topic {
         Self::Statements,
         Self::Statistics,
         Self::Writers,
+        Self::Proxies,
         Self::WayBack,
     ];
 
@@ -48,6 +51,7 @@ impl Topic {
             Self::Statements => "Statements",
             Self::Statistics => "Statistics",
             Self::Writers => "Writers",
+            Self::Proxies => "Proxies",
             Self::WayBack => "Way back",
         }
     }
@@ -189,7 +193,9 @@ impl Checklist {
         let blocks = |topic: &Topic| {
             let is_accepted = |it: &Finding| it.severity == Severity::Blocks && self.accepted.contains(topic);
             let item = self.items.iter().find(|item| item.topic == *topic);
-            item.is_none_or(|item| item.findings.iter().any(|it| it.severity >= severity && !is_accepted(it)))
+            item.map_or(*topic != Topic::Proxies, |item| {
+                item.findings.iter().any(|it| it.severity >= severity && !is_accepted(it))
+            })
         };
         Topic::ALL.into_iter().filter(blocks).collect()
     }

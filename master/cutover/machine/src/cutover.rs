@@ -6,7 +6,7 @@ use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Cause, Options, Step,
+    Cause, Holds, Options, Step,
     checklist::{Checklist, Finding},
     options::TrafficCommand,
     plan::{Plan, Program, Role},
@@ -42,6 +42,9 @@ pub struct Cutover {
     pub outage_ended_at: Option<UnixMillis>,
     /// Why it failed, and what was found after the commit point, such as a write to the former source.
     pub findings: Vec<Finding>,
+    /// `None`: the task has no dm-proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holds: Option<Holds>,
 }
 
 /// The positions at which the sources and the target had the same rows.
@@ -92,6 +95,7 @@ impl Cutover {
             outstanding: Vec::new(),
             outage_ended_at: None,
             findings: Vec::new(),
+            holds: None,
         }
     }
 
@@ -136,9 +140,10 @@ impl Cutover {
         }
     }
 
-    /// When the application was first kept from writing.
+    /// When the application was first kept from writing. Holds that were released before the last one do not count.
     pub fn outage_began_at(&self) -> Option<UnixMillis> {
-        self.history.iter().find(|(step, _)| step.is_timed()).map(|(_, at)| *at)
+        let (step, at) = *self.history.iter().find(|(step, _)| step.is_timed())?;
+        if step == Step::Hold { self.holds?.began_at } else { Some(at) }
     }
 
     /// Names the first broken invariant.
@@ -146,7 +151,7 @@ impl Cutover {
     /// # Errors
     /// The record cannot result from any sequence of events.
     pub fn validate(&self) -> Result<(), &'static str> {
-        let is_undo = |step| step >= Step::Restore;
+        let is_undo = |step| step >= Step::Recall;
         let rules = [
             (self.commit_point.is_some() == self.has_entered(Step::Open), "only the commit point opens the target"),
             (self.commit_point.is_none() || self.has_entered(Step::Drain), "the commit point follows the drain"),

@@ -3,13 +3,13 @@
 //! The Raft log orders the events, so a commit and an undo that race cannot both be accepted. An event that comes twice
 //! or late no longer fits the step, and is refused.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Cause, CommitPoint, Cutover, Step,
+    Cause, CommitPoint, Cutover, Holds, Step,
     checklist::{Checklist, Finding},
     options::{Reverse, TrafficCommand},
     plan::{Plan, Program},
@@ -33,6 +33,19 @@ pub enum Event {
     Checked {
         checklist: Checklist,
         plan: Plan,
+    },
+    /// The result of [`Step::Hold`]: the processes that have completed this attempt, which must include every attached one.
+    Held {
+        attempt: u32,
+        instances: BTreeSet<String>,
+    },
+    /// Gives up this attempt of [`Step::Hold`].
+    Release {
+        attempt: u32,
+    },
+    /// Begins the attempt after this released one.
+    HoldAgain {
+        attempt: u32,
     },
     /// The result of [`Step::HandOver`]: the commit point. It undoes a rehearsal.
     Commit(CommitPoint),
@@ -77,6 +90,8 @@ pub enum Refusal {
     Irreversible,
     #[error("its reverse task exists, and going back needs this record; stop that task first")]
     WayBackExists,
+    #[error("its proxies depend on its outcome; stop them, and remove them with `dmctl offline-member --proxy` first")]
+    ProxiesAttached,
 }
 
 impl Cutover {
@@ -87,6 +102,7 @@ impl Cutover {
     pub fn apply(&mut self, event: Event, now: UnixMillis) -> Result<(), Refusal> {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
         let at = |step| require(self.step == Some(step), Refusal::Outdated);
+        let at_hold = |attempt| require(self.hold().is_some_and(|it| it.attempt == attempt), Refusal::Outdated);
         match event {
             Event::Programs(programs) => {
                 at(Step::Check)?;
@@ -107,6 +123,19 @@ impl Cutover {
                     self.undo(Cause::NotReady, now)
                 }
             }
+            Event::Held { attempt, instances: _ } => {
+                at_hold(attempt)?;
+                self.complete(Step::Hold, now);
+            }
+            Event::Release { attempt } => {
+                at_hold(attempt)?;
+                self.holds = self.holds.map(|it| Holds { released_at: Some(now), ..it });
+            }
+            Event::HoldAgain { attempt } => {
+                at(Step::Hold)?;
+                let released = self.holds.filter(|it| it.attempt == attempt && it.released_at.is_some());
+                self.holds = Some(released.ok_or(Refusal::Outdated)?.next(now));
+            }
             Event::Commit(point) => {
                 at(Step::HandOver)?;
                 if self.options.is_rehearsal {
@@ -118,7 +147,10 @@ impl Cutover {
             }
             Event::Completed(step) => {
                 at(step)?;
-                require(!matches!(step, Step::Check | Step::PauseTraffic | Step::HandOver), Refusal::Outdated)?;
+                require(
+                    !matches!(step, Step::Check | Step::PauseTraffic | Step::Hold | Step::HandOver),
+                    Refusal::Outdated,
+                )?;
                 self.complete(step, now);
             }
             Event::Found(findings) => {
@@ -216,7 +248,12 @@ impl Cutover {
     fn undo(&mut self, cause: Cause, now: UnixMillis) {
         self.undo = Some(cause);
         self.outstanding.clear();
-        if self.has_entered(Step::Reverse) {
+        if !self.has_entered(Step::PauseTraffic) {
+            self.outage_ended_at = self.outage_ended_at.or(self.holds.and_then(|it| it.released_at));
+        }
+        if self.commit_point.is_some() && self.holds.is_some() {
+            self.enter(Some(Step::Recall), now);
+        } else if self.has_entered(Step::Reverse) {
             self.enter(Some(Step::Restore), now);
         } else if self.has_entered(Step::Block) {
             self.enter(Some(Step::Unblock), now);
@@ -226,13 +263,15 @@ impl Cutover {
     }
 
     fn complete(&mut self, step: Step, now: UnixMillis) {
+        let stop_writes = if self.holds.is_some() { Step::Hold } else { Step::Block };
         let next = match step {
             Step::Check => Some(Step::Prepare),
             Step::Prepare => {
                 self.queue(&[TrafficCommand::Pause]);
-                Some(if self.outstanding.is_empty() { Step::Block } else { Step::PauseTraffic })
+                Some(if self.outstanding.is_empty() { stop_writes } else { Step::PauseTraffic })
             }
-            Step::PauseTraffic => Some(Step::Block),
+            Step::PauseTraffic => Some(stop_writes),
+            Step::Hold => Some(Step::Block),
             Step::Block => Some(Step::Drain),
             Step::Drain => Some(Step::HandOver),
             Step::HandOver => Some(Step::Open),
@@ -242,7 +281,8 @@ impl Cutover {
             }
             Step::Finish => Some(if self.starts_reverse() { Step::Reverse } else { Step::Watch }),
             Step::Reverse => Some(Step::Watch),
-            Step::Restore => Some(Step::Unblock),
+            Step::Recall if self.has_entered(Step::Reverse) => Some(Step::Restore),
+            Step::Recall | Step::Restore => Some(Step::Unblock),
             Step::Unblock => {
                 // After the commit point the traffic may lead to either side, so it is left to the operator.
                 if self.outage_began_at().is_some() {
@@ -268,6 +308,9 @@ impl Cutover {
 
     fn enter(&mut self, step: Option<Step>, now: UnixMillis) {
         (self.step, self.advanced_at) = (step, now);
+        if step == Some(Step::Hold) {
+            self.holds = Some(Holds::default().next(now));
+        }
         self.history.extend(step.map(|step| (step, now)));
     }
 }

@@ -20,6 +20,7 @@ pub mod checklist;
 mod cutover;
 mod decide;
 mod event;
+mod holds;
 pub mod options;
 pub mod plan;
 mod step;
@@ -31,6 +32,7 @@ pub use self::{
     cutover::{CommitPoint, Cutover, Stage},
     decide::{GRACE_MS, Next, View},
     event::{Event, Refusal, Secret},
+    holds::Holds,
     options::Options,
     step::Step,
 };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_proxy_gate::Policy;
 use serde::{Deserialize, Serialize};
 
 use crate::checklist::Topic;
@@ -34,6 +35,8 @@ pub struct Options {
     /// How long [`Step::Watch`](crate::Step::Watch) lasts.
     pub watch_ms: u64,
     pub traffic: Traffic,
+    #[serde(default, skip_serializing_if = "Policy::is_default")]
+    pub proxies: Policy,
 }
 
 impl Default for Options {
@@ -53,6 +56,7 @@ impl Default for Options {
             timeout_ms: 600_000,
             watch_ms: 600_000,
             traffic: Traffic::default(),
+            proxies: Policy::default(),
         }
     }
 }

@@ -10,8 +10,10 @@ pub enum Step {
     Check,
     /// Does in the target what needs no outage: statistics, views, routines and counters.
     Prepare,
-    /// Waits for the user's pause command. The outage begins here, or with [`Step::Block`] if there is no such command.
+    /// Waits for the user's pause command. The outage begins here, or with the next step if there is no such command.
     PauseTraffic,
+    /// Lets every dm-proxy hold its sessions, in as many attempts as it takes.
+    Hold,
     /// Imposes the write block on every source.
     Block,
     /// Waits until the last transaction is applied and validated.
@@ -26,6 +28,8 @@ pub enum Step {
     Reverse,
     /// Reads the former sources' binlogs for writes.
     Watch,
+    /// Lets every dm-proxy close its sessions to the target, which an undo after the commit point does not block.
+    Recall,
     /// Undoes [`Step::Reverse`].
     Restore,
     /// Lifts the write block.
@@ -41,6 +45,7 @@ impl Step {
             Self::Check => "check",
             Self::Prepare => "prepare",
             Self::PauseTraffic => "pause-traffic",
+            Self::Hold => "hold",
             Self::Block => "block",
             Self::Drain => "drain",
             Self::HandOver => "hand-over",
@@ -48,6 +53,7 @@ impl Step {
             Self::Finish => "finish",
             Self::Reverse => "reverse",
             Self::Watch => "watch",
+            Self::Recall => "recall",
             Self::Restore => "restore",
             Self::Unblock => "unblock",
             Self::Revert => "revert",
@@ -60,6 +66,7 @@ impl Step {
             Self::Check => "Evaluate the checklist",
             Self::Prepare => "Prepare the target",
             Self::PauseTraffic => "Pause the traffic",
+            Self::Hold => "Hold the proxies' sessions",
             Self::Block => "Block writes to the source",
             Self::Drain => "Apply and validate the last changes",
             Self::HandOver => "Pause the task, and create the triggers",
@@ -67,6 +74,7 @@ impl Step {
             Self::Finish => "Start the events, and stop the task",
             Self::Reverse => "Start the reverse task",
             Self::Watch => "Watch the former source for writes",
+            Self::Recall => "Close the proxies' sessions",
             Self::Restore => "Stop the reverse task, and restore the source's triggers",
             Self::Unblock => "Allow writes to the source again",
             Self::Revert => "Restore the target, and resume the task",

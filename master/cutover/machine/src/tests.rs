@@ -37,6 +37,7 @@ fn success(step: Step) -> Event {
             Event::Checked { checklist: checklist(Topic::Data, &[]), plan: Plan { reverse, ..Plan::default() } }
         }
         Step::PauseTraffic => Event::CommandSucceeded(TrafficCommand::Pause),
+        Step::Hold => Event::Held { attempt: 1, instances: BTreeSet::new() },
         Step::HandOver => Event::Commit(CommitPoint { target: Some(Location::default()), ..CommitPoint::default() }),
         step => Event::Completed(step),
     }
@@ -56,12 +57,29 @@ fn steps(cutover: &Cutover) -> String {
 #[test]
 fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     use Step::*;
-    let all =
-        [Check, Prepare, PauseTraffic, Block, Drain, HandOver, Open, Finish, Reverse, Watch, Restore, Unblock, Revert];
+    let all = [
+        Check,
+        Prepare,
+        PauseTraffic,
+        Hold,
+        Block,
+        Drain,
+        HandOver,
+        Open,
+        Finish,
+        Reverse,
+        Watch,
+        Recall,
+        Restore,
+        Unblock,
+        Revert,
+    ];
     let mut events: Vec<Event> = all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
+    events.dedup();
     events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
     events.extend([Cause::Cancelled, Cause::Abandoned, Cause::FellBack].map(Event::Undo));
-    events.push(Event::AddReverse);
+    events.extend([Event::AddReverse, Event::Release { attempt: 1 }, Event::HoldAgain { attempt: 1 }]);
+    events.push(Event::Held { attempt: 2, instances: BTreeSet::new() });
     let variants = [
         Options::default(),
         with_commands(),
@@ -69,7 +87,13 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
         Options { reverse: crate::options::Reverse::Never, ..with_commands() },
     ];
     let (mut open, mut n_ends) = (Vec::from(variants.map(begin)), 0);
+    open.extend_from_within(..);
+    open.iter_mut().take(4).for_each(Cutover::involve_proxies);
     while let Some(cutover) = open.pop() {
+        if let Some(holds) = cutover.holds {
+            assert!(!cutover.has_entered(Block) || (holds.attempt > 0 && holds.released_at.is_none()));
+            assert!(!(cutover.has_entered(Open) && cutover.has_entered(Unblock)) || cutover.has_entered(Recall));
+        }
         assert_eq!(cutover.validate(), Ok(()));
         let is_operators = matches!(cutover.undo, Some(Cause::Abandoned | Cause::FellBack));
         assert!(is_operators || !(cutover.has_entered(Open) && cutover.has_entered(Unblock)), "{}", steps(&cutover));

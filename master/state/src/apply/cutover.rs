@@ -83,7 +83,9 @@ impl Transition for BeginCutover {
         }
         let revision = change.index();
         let cutover = Cutover::begin(task, revision, term, options, change.metadata.time);
-        change.put_cutover(CutoverRecord { cutover, opposite, subtasks, target_address, revision });
+        let mut record = CutoverRecord { cutover, opposite, subtasks, target_address, revision };
+        change.begin_on_route(&mut record)?;
+        change.put_cutover(record);
         Ok(Reply::Done)
     }
 }
@@ -97,6 +99,12 @@ impl Transition for AdvanceCutover {
         let Self { task, id, event } = self;
         let refused = |refusal| Rejection::CutoverRefuses { task: task.clone(), refusal };
         let record = change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(Refusal::Outdated))?;
+        // A proxy may have attached since the leader has counted them.
+        if let (Event::Held { instances, .. }, Some(route)) = (&event, change.state.route(&task))
+            && route.proxies.iter().any(|it| !instances.contains(&it.instance_uuid))
+        {
+            return Err(refused(Refusal::Outdated));
+        }
         // Only one direction may change the servers.
         let mut displaced = None;
         if let Some(back) =
@@ -114,8 +122,10 @@ impl Transition for AdvanceCutover {
                 displaced = Some(back.task.clone());
             }
         }
+        let before = Arc::clone(record);
         let mut record = CutoverRecord { revision: change.index(), ..CutoverRecord::clone(record) };
         record.cutover.apply(event, change.metadata.time).map_err(refused)?;
+        change.advance_route(&before.cutover, &record.cutover);
         if let Some(back) = displaced {
             Arc::make_mut(&mut change.state.cutovers).remove(&back);
             change.touched.cutovers.insert(back);
@@ -134,6 +144,13 @@ impl Transition for ForgetCutover {
         let Some(record) = change.state.cutover(&self.task).filter(|it| it.revision == self.revision).cloned() else {
             return Err(Rejection::CutoverRefuses { task: self.task, refusal: Refusal::Outdated });
         };
+        // An operator has finished or undone it by hand, so the side is unknown.
+        if record.cutover.order().is_some() {
+            if change.state.route(&self.task).is_some_and(|it| !it.proxies.is_empty()) {
+                return Err(Rejection::CutoverRefuses { task: self.task, refusal: Refusal::ProxiesAttached });
+            }
+            change.remove_route(&self.task);
+        }
         let cutovers = Arc::make_mut(&mut change.state.cutovers);
         // A cutover that this one has superseded must not come into force again.
         let is_older = cutovers.get(&record.opposite).is_some_and(|it| it.cutover.id < record.cutover.id);

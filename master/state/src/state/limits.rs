@@ -8,6 +8,8 @@ pub const MAX_INCARNATION: Incarnation = Incarnation((1 << (64 - Epoch::INDEX_BI
 pub const MAX_OPERATORS: usize = 1024;
 /// Table commands that may wait for one subtask.
 pub const MAX_TABLE_COMMANDS: usize = 16_384;
+/// Attached proxies of one task.
+pub const MAX_PROXIES: usize = 1024;
 /// Of the key-value space.
 pub const MAX_KEYS: usize = 65_536;
 pub const MAX_KEY_BYTES: usize = 512;

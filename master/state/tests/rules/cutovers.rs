@@ -5,13 +5,17 @@ use dm_cutover_machine::{
     checklist::{Checklist, Item, Topic},
     plan::Plan,
 };
-use dm_state::apply::member::RestoredTasks;
+use dm_proxy_gate::{Order, Side};
+use dm_state::{
+    apply::member::RestoredTasks,
+    record::{Direction, Proxy, SubtaskFiles},
+};
 
 use super::*;
 
 /// Tasks 1 and 2 are each other's reverse task.
 fn begin(t: usize) -> Command {
-    let (options, subtasks, target_address) = (Options::default(), vec![], String::new());
+    let (options, subtasks, target_address) = (Options::default(), vec![servers(t).files], servers(t).target_address);
     Command::BeginCutover(BeginCutover {
         task: task(t),
         opposite: task(3 - t),
@@ -20,6 +24,23 @@ fn begin(t: usize) -> Command {
         subtasks,
         target_address,
     })
+}
+
+fn servers(t: usize) -> Direction {
+    let file = ConfigText::new("");
+    let files =
+        SubtaskFiles { source: source(t), address: format!("db{t}"), source_file: file.clone(), task_file: file };
+    Direction { task: task(t), files, target_address: format!("db{}", 3 - t) }
+}
+
+/// All proxies have the same name.
+fn attach(instance: &str, address: &str, servers: Option<Direction>) -> Command {
+    let proxy = Proxy { name: "p".into(), instance_uuid: instance.into(), address: address.into() };
+    Command::AttachProxy(AttachProxy { task: task(1), opposite: task(2), proxy, is_new: true, servers })
+}
+
+fn held(instances: &[&str]) -> Event {
+    Event::Held { attempt: 1, instances: instances.iter().map(|it| (*it).to_owned()).collect() }
 }
 
 impl World {
@@ -47,6 +68,8 @@ impl World {
             let items = Topic::ALL.map(|topic| Item::new(topic, "", vec![])).into();
             let event = if step == Step::Check {
                 Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan: Plan::default() }
+            } else if step == Step::Hold {
+                held(&["a"])
             } else if step == Step::HandOver {
                 Event::Commit(CommitPoint::default())
             } else {
@@ -54,6 +77,18 @@ impl World {
             };
             self.ok(self.advance(t, event));
         }
+    }
+
+    fn directive(&self) -> (Side, Order) {
+        let directive = self.state.route(&task(2)).unwrap().directive(&self.state);
+        (directive.side, directive.order)
+    }
+
+    fn forget(&self, t: usize) -> Command {
+        Command::ForgetCutover(ForgetCutover {
+            task: task(t),
+            revision: self.state.cutover(&task(t)).unwrap().revision,
+        })
     }
 
     fn in_force(&self) -> [bool; 2] {
@@ -119,4 +154,67 @@ fn a_cutover_from_a_backup_needs_a_decision() {
     assert!(!needs_decision(&world));
     world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Pause }));
     assert!(needs_decision(&world));
+}
+
+#[test]
+fn the_side_changes_at_the_commit_point_and_outlives_the_task_its_cutover_and_its_proxies() {
+    let mut world = World::with_both_directions();
+    world.ok(attach("a", "host1", Some(servers(1))));
+    world.ok(begin(1));
+    world.run_until(1, Some(Step::HandOver));
+    assert_eq!(world.directive(), (Side::Source, Order::Wait));
+    assert_eq!(
+        world.refused(world.forget(1)),
+        Rejection::CutoverRefuses { task: task(1), refusal: Refusal::ProxiesAttached }
+    );
+    world.run_until(1, Some(Step::Open));
+    assert_eq!(world.directive(), (Side::Target, Order::Wait));
+    world.finish(1);
+    world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(1), sources: vec![] }));
+    world.ok(world.forget(1));
+    world.ok(Command::DetachProxies(DetachProxies { instances: vec!["a".into()] }));
+    // The leader has read these servers before the task ended.
+    world.ok(attach("b", "host1", Some(servers(1))));
+    assert_eq!(world.directive(), (Side::Target, Order::Forward));
+}
+
+#[test]
+fn a_hold_needs_every_process_except_one_whose_port_a_successor_has_bound() {
+    let mut world = World::with_both_directions();
+    world.ok(attach("a", "host1", Some(servers(1))));
+    world.ok(begin(1));
+    world.run_until(1, Some(Step::Hold));
+    world.ok(attach("b", "host2", None));
+    world.refused(world.advance(1, held(&["a"])));
+    world.refused(world.advance(1, held(&["b"])));
+    world.ok(attach("c", "host1", None));
+    world.ok(world.advance(1, held(&["b", "c"])));
+}
+
+#[test]
+fn a_first_proxy_waits_for_the_end_of_a_cutover_and_is_recalled_when_that_is_abandoned() {
+    let mut world = World::with_both_directions();
+    world.ok(begin(1));
+    assert_eq!(world.refused(attach("a", "host1", Some(servers(1)))), Rejection::CutoverRunning { task: task(1) });
+    world.finish(1);
+    world.ok(attach("a", "host1", Some(servers(1))));
+    assert_eq!(world.directive(), (Side::Target, Order::Forward));
+    world.ok(world.advance(1, Event::Undo(Cause::Abandoned)));
+    assert_eq!(world.directive(), (Side::Source, Order::Close));
+    world.finish(1);
+    assert_eq!(world.directive(), (Side::Source, Order::Forward));
+}
+
+#[test]
+fn a_task_with_other_servers_neither_redirects_nor_moves_attached_proxies() {
+    let mut world = World::with_both_directions();
+    world.ok(attach("a", "host1", Some(Direction { target_address: "old".into(), ..servers(1) })));
+    world.ok(attach("b", "host1", Some(servers(1))));
+    assert_eq!(
+        world.refused(begin(1)),
+        Rejection::RouteDiffers { task: task(1), from: "db1".into(), to: "old".into() }
+    );
+    world.ok(Command::DetachProxies(DetachProxies { instances: vec!["b".into()] }));
+    world.ok(attach("c", "host1", Some(servers(1))));
+    world.ok(begin(1));
 }

@@ -9,8 +9,8 @@ use dm_cutover_machine::{
 use dm_model::Revision;
 use dm_state::{
     Command,
-    command::{AdvanceCutover, BeginCutover, ForgetCutover},
-    record::{ConfigText, SubtaskFiles},
+    command::{AdvanceCutover, AttachProxy, BeginCutover, DetachProxies, ForgetCutover},
+    record::{ConfigText, Direction, Proxy, SubtaskFiles},
 };
 
 use super::{
@@ -41,10 +41,15 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     let events = [
         Event::Checked { checklist, plan: Plan { blocks: vec![block], ..Plan::default() } },
         Event::File { name: text(), offset: 0, text: Secret(text()) },
+        Event::Held { attempt: 7, instances: [text()].into() },
         Event::Commit(CommitPoint { sources, target: Some(location), target_timestamp: Some(fill.number) }),
         Event::Undo(Cause::TimedOut { step: Step::Drain, waiting_for: text() }),
     ];
     let advances = events.map(|event| Command::AdvanceCutover(AdvanceCutover { task: task(), id, event }));
     let forget = Command::ForgetCutover(ForgetCutover { task: task(), revision: id });
-    [vec![Command::BeginCutover(begin)], advances.into(), vec![forget]].concat()
+    let servers = Some(Direction { task: task(), files: begin.subtasks[0].clone(), target_address: text() });
+    let proxy = Proxy { name: text(), instance_uuid: text(), address: text() };
+    let attach = Command::AttachProxy(AttachProxy { task: task(), opposite: task(), proxy, is_new: true, servers });
+    let detach = Command::DetachProxies(DetachProxies { instances: vec![text()] });
+    [vec![Command::BeginCutover(begin)], advances.into(), vec![forget, attach, detach]].concat()
 }

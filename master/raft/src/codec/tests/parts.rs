@@ -30,6 +30,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
         access: Default::default(),
         audit: Default::default(),
         cutovers: Vec::new(),
+        routes: Vec::new(),
         applied: revision,
         cluster: ClusterRecord {
             id: Some(ClusterId(text())),

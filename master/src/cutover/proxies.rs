@@ -1,0 +1,177 @@
+//! The leader's side of dm-proxy (ADR 81). The log tells the proxies what to do; the steps here wait for their reports.
+
+mod membership;
+pub(crate) mod stream;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_cutover_machine::{
+    Event,
+    checklist::{Finding, Severity},
+};
+use dm_inventory::{Migration, Result, Source, listed};
+use dm_proto::proxy::{Census, ClientSession, Survey, answer, question};
+use dm_proxy_gate::{Order, Phase};
+use dm_proxy_protocol::Programs;
+use dm_state::record::Proxy;
+use futures::future::join_all;
+use prost::bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tracing::info;
+
+use super::{problem::Problem, run::Run};
+use crate::leader_state::{LeaderState, proxies::attached};
+
+/// How long after its limit the result of a hold may arrive.
+const REPORT_DELAY: Duration = Duration::from_millis(250);
+/// How long the application runs between two holds, to work off what has queued up.
+const RECOVERY: Duration = Duration::from_secs(1);
+
+type Surveyed = std::result::Result<Census, String>;
+
+/// What the proxies have reported once all of them have stopped.
+#[derive(Default)]
+struct Stopped {
+    instances: BTreeSet<String>,
+    connections: BTreeSet<u64>,
+    closed: Vec<String>,
+}
+
+/// Lets each attached proxy try its sessions on the target. Returns its name, and its census or why there is none.
+pub(super) async fn survey(leading: &LeaderState, migration: &Migration) -> Result<Vec<(String, Surveyed)>> {
+    let state = leading.cluster.local();
+    let proxies = attached(&state, &migration.task);
+    Ok(proxies.iter().map(|it| it.name.clone()).zip(ask(leading, migration, proxies).await?).collect())
+}
+
+/// Waits until the proxies have their standby connections, and returns the processes that are ready for a hold.
+pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
+    let state = run.leading.cluster.local();
+    let proxies = attached(&state, &run.migration.task);
+    for (proxy, census) in proxies.iter().zip(ask(run.leading, &run.migration, proxies).await?) {
+        // One that was drained or restarted meanwhile no longer counts.
+        if attached(&run.leading.cluster.local(), &run.migration.task).contains(proxy) {
+            census.map_err(|reason| Problem::ProxyUnprepared { name: proxy.name.clone(), reason })?;
+        }
+    }
+    Ok(proxies.iter().map(|it| it.instance_uuid.clone()).collect())
+}
+
+/// Repeats the hold until every proxy completes the same attempt; `--max-downtime` drops it. Returns the step's result, and
+/// the source's IDs of the held connections.
+pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Result<(Event, BTreeSet<u64>)> {
+    let mut obstacle = None;
+    loop {
+        let hold = run.record().and_then(|it| it.cutover.hold()).ok_or(Problem::Reconfigured)?;
+        let (attempt, limit) =
+            (hold.attempt, Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY));
+        let mut missing = String::new();
+        let stopped = stopped(run, Order::Hold(hold), |names| {
+            missing = format!("a report of dm-proxy {names}");
+            run.migration.say(obstacle.as_ref().unwrap_or(&missing));
+        });
+        let reason = match timeout(limit, stopped).await {
+            Ok(Ok(Stopped { instances, connections, closed })) if instances.is_subset(&prepared) => {
+                if !closed.is_empty() {
+                    let closed = Problem::SessionsClosed { sessions: listed(closed, "; ") };
+                    run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)])).await?;
+                }
+                return Ok((Event::Held { attempt, instances }, connections));
+            }
+            Ok(Ok(_)) => "a dm-proxy that has just attached".to_owned(),
+            Ok(Err(reason)) => reason,
+            Err(_elapsed) => missing,
+        };
+        run.propose(Event::Release { attempt }).await?;
+        info!(task = %run.migration.task, attempt, waited_for = reason, "hold released");
+        run.migration.say(&*obstacle.insert(reason));
+        sleep(RECOVERY).await;
+        prepared = prepare(run).await?;
+        run.propose(Event::HoldAgain { attempt }).await?;
+    }
+}
+
+/// Waits until no attached proxy has a session, however long that takes.
+pub(super) async fn recall(run: &Run<'_>) -> Result<()> {
+    let say = |names| {
+        run.migration.say(format!(
+            "dm-proxy {names} to leave the target. If it is dead, run `dmctl offline-member --proxy --name NAME`"
+        ));
+    };
+    stopped(run, Order::Close, say).await.map_err(|reason| Problem::Task { action: "stop the proxies", reason })?;
+    Ok(())
+}
+
+/// Waits until every attached proxy has stopped for `order`, and names the missing ones meanwhile. Fails with what a proxy
+/// has waited for in vain.
+async fn stopped(
+    run: &Run<'_>,
+    order: Order,
+    mut on_missing: impl FnMut(String),
+) -> std::result::Result<Stopped, String> {
+    let (mut links, mut applied) = (run.leading.proxies.0.subscribe(), run.leading.cluster.node().revision());
+    loop {
+        let (state, mut stopped, mut missing) = (run.leading.cluster.local(), Stopped::default(), Vec::new());
+        let Some(route) = state.route(&run.migration.task) else { return Ok(stopped) };
+        let directive = dm_proxy_gate::Directive { order, ..route.directive(&state) };
+        for proxy in &route.proxies {
+            match links.borrow().get(&proxy.instance_uuid) {
+                Some(link) if link.status.has_stopped_for(&directive) => {
+                    stopped.instances.insert(proxy.instance_uuid.clone());
+                    stopped.connections.extend(&link.report.held_connections);
+                    stopped.closed.extend(link.report.closed.iter().map(describe));
+                }
+                Some(link) if link.status.obeys(&directive) && link.status.phase == Phase::Forwarding => {
+                    let sessions = listed(link.report.obstacles.iter().map(describe), "; ");
+                    let colon = if sessions.is_empty() { "" } else { ": " };
+                    return Err(format!("sessions of dm-proxy {}{colon}{sessions}", proxy.name));
+                }
+                Some(_) | None => missing.push(&proxy.name),
+            }
+        }
+        if missing.is_empty() {
+            return Ok(stopped);
+        }
+        on_missing(listed(missing, ", "));
+        let changed = tokio::select! {
+            biased;
+            changed = links.changed() => changed,
+            changed = applied.changed() => changed,
+        };
+        changed.map_err(|_| "a leader")?;
+    }
+}
+
+/// One census for each of `proxies`.
+async fn ask(leading: &LeaderState, migration: &Migration, proxies: &[Proxy]) -> Result<Vec<Surveyed>> {
+    let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(Vec::new()) };
+    let survey =
+        Survey { policy: json(&migration.options.proxies), programs: json(&Box::pin(programs(source)).await?) };
+    let answers =
+        join_all(proxies.iter().map(|it| leading.proxies.ask(it, question::Body::Survey(survey.clone())))).await;
+    let census = |answer| match answer {
+        answer::Body::Census(census) => Ok(census),
+        answer::Body::Error(reason) => Err(reason),
+        answer::Body::Workload(_) => Err("it has sent no census".to_owned()),
+    };
+    Ok(answers.into_iter().map(census).collect())
+}
+
+/// The session state that stored programs can create. The application's accounts may not read their definitions.
+async fn programs(source: &Source) -> Result<Programs> {
+    let mut session = source.connect().await?;
+    let rows = session.query(Programs::QUERY).await?;
+    let variables: Vec<(String, Option<Vec<u8>>)> = session.query("SHOW GLOBAL VARIABLES").await?;
+    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+    let rows = rows.into_iter().map(|(kind, database, name, body)| (kind, database, name, Option::map(body, text)));
+    Ok(Programs::new(rows, &variables.into_iter().map(|(name, _)| name).collect()))
+}
+
+fn describe(session: &ClientSession) -> String {
+    let reason = if session.pin.is_empty() { &session.login_error } else { &session.pin };
+    format!("{:.100} from {:.100} (connection {}: {reason:.300})", session.user, session.address, session.connection)
+}
+
+fn json(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("invariant: all keys are strings").into()
+}

@@ -1,0 +1,128 @@
+//! One proxy's stream to the leader. It pushes the directive whenever the log changes it, and records the reports. The end
+//! of a stream changes nothing in the replicated state: the proxy may still be forwarding.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_model::TaskName;
+use dm_proto::proxy::{
+    Answer, ProxyMessage, Question, Rejected, Report, leader_message::Body as Down, proxy_message::Body as Up,
+};
+use dm_proxy_gate::Status;
+use dm_state::{Command, command::DetachProxies, record::Proxy};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, MissedTickBehavior, interval, sleep_until, timeout},
+};
+use tonic::Streaming;
+use tracing::info;
+
+use super::{json, membership};
+use crate::{
+    context::Context,
+    error::Error,
+    leader_state::{
+        LeaderState,
+        proxies::{Link, attached},
+    },
+};
+
+/// A proxy that leaves so many messages unread loses its stream.
+pub(crate) const OUTBOX: usize = 256;
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// Serves a stream until it ends, or this master no longer leads.
+pub(crate) async fn serve(context: Context, mut inbox: Streaming<ProxyMessage>, outbox: mpsc::Sender<Down>) {
+    let Ok(Ok(Some(ProxyMessage { body: Some(Up::Hello(hello)) }))) = timeout(SILENCE, inbox.message()).await else {
+        return;
+    };
+    let reject = |rejected: Rejected| {
+        let leader_addr = context.cluster.leader().map(|leader| leader.api_addr).unwrap_or_default();
+        let master_addrs = context.cluster.client_addresses();
+        let _gone = outbox.try_send(Down::Rejected(Rejected { leader_addr, master_addrs, ..rejected }));
+    };
+    let Some(leading) = context.leading.borrow().clone() else {
+        return reject(membership::rejected(Error::LeadershipLost));
+    };
+    let (task, proxy, welcome) = match membership::attach(&context, &leading, &hello).await {
+        Ok(attached) => attached,
+        Err(rejected) => return reject(rejected),
+    };
+    let _gone = outbox.try_send(Down::Welcome(welcome));
+    info!(%task, proxy = proxy.name, addr = proxy.address, "proxy attached");
+    leading.cancel.run_until_cancelled(converse(&leading, &task, &proxy, hello.version, inbox, &outbox)).await;
+    leading.proxies.0.send_modify(|all| all.retain(|_, link| !link.questions.is_closed()));
+    // A stream that just ends confirms a goodbye.
+    if attached(&leading.cluster.local(), &task).contains(&proxy) {
+        reject(Rejected { message: "it has ended the stream".to_owned(), ..Rejected::default() });
+    }
+    info!(%task, proxy = proxy.name, "proxy's stream ended");
+}
+
+/// Returns `None` as soon as the stream is of no use.
+async fn converse(
+    leading: &LeaderState,
+    task: &TaskName,
+    proxy: &Proxy,
+    version: String,
+    mut inbox: Streaming<ProxyMessage>,
+    outbox: &mpsc::Sender<Down>,
+) -> Option<()> {
+    let ((questions, mut asked), links) = (mpsc::channel(1), &leading.proxies.0);
+    let own = questions.downgrade();
+    // This ends an earlier stream of the process, by closing its channel of questions.
+    let link = Link { questions, version, status: Status::default(), report: Report::default() };
+    links.send_modify(|all| drop(all.insert(proxy.instance_uuid.clone(), link)));
+    let (mut applied, mut beat) = (leading.cluster.node().revision(), interval(HEARTBEAT));
+    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut sent, mut heard_at, mut last_id, mut question) = (None, Instant::now(), 0, None);
+    let mut open: BTreeMap<u64, oneshot::Sender<_>> = BTreeMap::new();
+    loop {
+        let state = leading.cluster.local();
+        let directive = state.route(task).filter(|route| route.proxies.contains(proxy))?.directive(&state);
+        if sent.replace(directive) != Some(directive) {
+            outbox.try_send(Down::Directive(json(&directive))).ok()?;
+        }
+        // A question follows the directive of the step that asks it.
+        if let Some(question) = question.take() {
+            outbox.try_send(Down::Question(question)).ok()?;
+        }
+        tokio::select! {
+            biased;
+            next = asked.recv() => {
+                let (body, reply) = next?;
+                last_id += 1;
+                open.retain(|_, reply| !reply.is_closed());
+                open.insert(last_id, reply);
+                question = Some(Question { id: last_id, body: Some(body) });
+            }
+            message = inbox.message() => {
+                heard_at = Instant::now();
+                match message.ok()??.body? {
+                    Up::Report(report) => {
+                        let (status, own) = (serde_json::from_slice(&report.status).ok()?, own.upgrade()?);
+                        links.send_modify(|all| {
+                            let link = all.get_mut(&proxy.instance_uuid);
+                            if let Some(link) = link.filter(|it| it.questions.same_channel(&own)) {
+                                (link.status, link.report) = (status, report);
+                            }
+                        });
+                    }
+                    Up::Answer(Answer { id, body }) => {
+                        if let Some(reply) = open.remove(&id) {
+                            let _abandoned = reply.send(body?);
+                        }
+                    }
+                    Up::Goodbye(_) => {
+                        let instances = vec![proxy.instance_uuid.clone()];
+                        leading.propose(Command::DetachProxies(DetachProxies { instances })).await.ok()?;
+                    }
+                    Up::Hello(_) => return None,
+                }
+            }
+            () = sleep_until(heard_at + SILENCE) => return None,
+            _ = beat.tick() => sent = None,
+            changed = applied.changed() => changed.ok()?,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The proxies that this leader hears. The replicated route says which ones exist; any other of those is silent.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_model::TaskName;
+use dm_proto::{
+    pb,
+    proxy::{Report, WorkloadRequest, answer, question},
+};
+use dm_proxy_gate::Status;
+use dm_state::{
+    State,
+    record::{Proxy, Route},
+};
+use dm_statement_job::{Proxied, decode_proxied};
+use futures::future::join_all;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::timeout,
+};
+
+/// A survey logs thousands of sessions in.
+const ANSWER_LIMIT: Duration = Duration::from_secs(120);
+/// How long a proxy may need to find a new leader.
+const RECONNECT_LIMIT: Duration = Duration::from_secs(3);
+const SILENT: &str = "it is silent";
+
+/// A question, and where its answer goes.
+pub(crate) type Asked = (question::Body, oneshot::Sender<answer::Body>);
+
+/// The open streams, by the UUID of their process.
+#[derive(Default)]
+pub struct Proxies(pub(crate) watch::Sender<BTreeMap<String, Link>>);
+
+/// One open stream, with its last report.
+pub(crate) struct Link {
+    pub(crate) questions: mpsc::Sender<Asked>,
+    pub(crate) version: String,
+    pub(crate) status: Status,
+    pub(crate) report: Report,
+}
+
+impl Proxies {
+    pub(crate) fn hears(&self, proxy: &Proxy) -> bool {
+        self.0.borrow().contains_key(&proxy.instance_uuid)
+    }
+
+    /// The statements that the proxies of the task have recorded.
+    pub(crate) async fn workloads(&self, state: &State, task: &TaskName) -> Proxied {
+        let workloads = attached(state, task).iter().map(async |proxy| {
+            let answer = match self.ask(proxy, question::Body::Workload(WorkloadRequest {})).await {
+                answer::Body::Workload(workload) => Some(workload),
+                answer::Body::Error(_) | answer::Body::Census(_) => None,
+            };
+            (proxy.name.clone(), answer)
+        });
+        let answers = join_all(workloads).await;
+        tokio::task::spawn_blocking(|| decode_proxied(answers)).await.unwrap_or_default()
+    }
+
+    /// The lack of an answer is returned as an error of the proxy.
+    pub(crate) async fn ask(&self, proxy: &Proxy, question: question::Body) -> answer::Body {
+        let (mut links, (reply, answer)) = (self.0.subscribe(), oneshot::channel());
+        let asked = async {
+            let heard = timeout(RECONNECT_LIMIT, links.wait_for(|all| all.contains_key(&proxy.instance_uuid)));
+            let questions = heard.await.ok()?.ok()?.get(&proxy.instance_uuid)?.questions.clone();
+            questions.send((question, reply)).await.ok()?;
+            timeout(ANSWER_LIMIT, answer).await.ok()?.ok()
+        };
+        asked.await.unwrap_or_else(|| answer::Body::Error(SILENT.to_owned()))
+    }
+}
+
+/// The proxies of a task and its reverse task.
+pub(crate) fn attached<'a>(state: &'a State, task: &TaskName) -> &'a [Proxy] {
+    state.route(task).map_or(&[], |route| &route.proxies)
+}
+
+/// The proxies of a route for the API, ordered by name. `heard` is `None` on a master that does not lead.
+pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo> {
+    let links = heard.map(|it| it.0.borrow());
+    let info = |proxy: &Proxy| {
+        let link = links.as_ref().and_then(|all| all.get(&proxy.instance_uuid));
+        let side = link.and_then(|it| it.status.directive).map(|it| it.side);
+        pb::ProxyInfo {
+            name: proxy.name.clone(),
+            addr: proxy.address.clone(),
+            task: route.task.to_string(),
+            state: link.map_or(if heard.is_some() { "silent" } else { "unknown" }, |it| it.status.as_str()).to_owned(),
+            side: side.map_or("", |it| it.as_str()).to_owned(),
+            server: side.map_or("", |it| route.address(it)).to_owned(),
+            sessions: link.map_or(0, |it| it.report.sessions),
+            draining: link.is_some_and(|it| it.report.draining),
+            version: link.map(|it| it.version.clone()).unwrap_or_default(),
+        }
+    };
+    let mut all: Vec<_> = route.proxies.iter().map(info).collect();
+    all.sort_by(|a, b| (&a.name, &a.addr).cmp(&(&b.name, &b.addr)));
+    all
+}

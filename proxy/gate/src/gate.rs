@@ -1,0 +1,137 @@
+//! The proxy's state machine. A proxy may give up a hold until it is complete; from then on only a newer directive lets
+//! it forward again.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Directive, Hold, Order, Policy, Side};
+
+/// What the proxy does with its sessions. Every action cancels a hold that is still incomplete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Serves clients on this side. Held sessions resume, and move if they are on the other side. It names another side
+    /// than before only after a complete hold or a `Close`. Unless `Prepare` follows, no hold is expected.
+    Forward(Side),
+    /// Keeps a standby connection to the other side for every session.
+    Prepare(Policy),
+    /// Stops new logins, and every session where it can move. Answered by [`Gate::on_held`], or after
+    /// [`Policy::max_hold_ms`] by [`Gate::on_hold_failed`].
+    Hold(Hold),
+    /// Closes every session, and serves nobody.
+    Close,
+}
+
+/// What the sessions do once all [`Action`]s are executed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// There is no session.
+    #[default]
+    Closed,
+    /// Under [`Order::Hold`], this means that the hold has failed.
+    Forwarding,
+    Holding,
+    Held,
+}
+
+/// What a proxy reports.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The newest directive that it obeys.
+    pub directive: Option<Directive>,
+    pub phase: Phase,
+    /// The masters were restored from a backup that may lack a cutover. It obeys them again after a restart.
+    pub is_contradicted: bool,
+}
+
+impl Status {
+    /// Whether the proxy forwards nothing until the replicated state demands something else than `directive`.
+    pub fn has_stopped_for(&self, directive: &Directive) -> bool {
+        self.obeys(directive) && matches!(self.phase, Phase::Held | Phase::Closed)
+    }
+
+    /// Whether the proxy has received the order of `directive`, at its revision or a later one.
+    pub fn obeys(&self, directive: &Directive) -> bool {
+        self.directive.is_some_and(|own| {
+            own.revision >= directive.revision && Directive { revision: directive.revision, ..own } == *directive
+        })
+    }
+
+    /// The word in `list-member`.
+    pub fn as_str(&self) -> &'static str {
+        match self.phase {
+            _ if self.is_contradicted => "contradicted",
+            Phase::Closed => "waiting",
+            Phase::Forwarding => "forwarding",
+            Phase::Holding => "holding",
+            Phase::Held => "held",
+        }
+    }
+}
+
+/// One for each process. It serves nobody before its first directive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Gate(Status);
+
+impl Gate {
+    /// May be reported only after the actions that were returned so far have taken effect.
+    pub fn status(&self) -> Status {
+        self.0
+    }
+
+    /// Returns the actions in order. A directive that is late, or repeats the last order, causes none.
+    pub fn on_directive(&mut self, new: Directive) -> Vec<Action> {
+        let Status { directive: old, phase, .. } = self.0;
+        if old.is_some_and(|old| (new.incarnation, new.revision) <= (old.incarnation, old.revision)) {
+            return Vec::new();
+        }
+        let keeps_side = old.is_none_or(|old| old.side == new.side);
+        let is_serving = matches!(phase, Phase::Forwarding | Phase::Holding);
+        // A backup knows nothing of what has happened since, so it can only confirm what the proxy does anyway.
+        let confirms = is_serving && keeps_side && matches!(new.order, Order::Forward | Order::Prepare(_));
+        self.0.is_contradicted = old.is_some_and(|old| old.incarnation != new.incarnation) && !confirms;
+        if self.0.is_contradicted {
+            return Vec::new();
+        }
+        self.0.directive = Some(new);
+        if keeps_side && old.is_some_and(|old| old.order == new.order) {
+            return Vec::new();
+        }
+        let forward = Action::Forward(new.side);
+        let (phase, mut actions) = match (new.order, phase) {
+            (Order::Forward, _) => (Phase::Forwarding, vec![forward]),
+            (Order::Prepare(policy), _) => (Phase::Forwarding, vec![forward, Action::Prepare(policy)]),
+            (Order::Hold(_) | Order::Wait | Order::Close, Phase::Closed) | (Order::Wait, Phase::Held) => {
+                (phase, Vec::new())
+            }
+            (Order::Hold(hold), _) if keeps_side && old.is_some_and(|old| old.order == Order::Prepare(hold.policy)) => {
+                (Phase::Holding, vec![Action::Hold(hold)])
+            }
+            (Order::Hold(hold), _) => (Phase::Holding, vec![forward, Action::Prepare(hold.policy), Action::Hold(hold)]),
+            (Order::Wait | Order::Close, _) => (Phase::Closed, vec![Action::Close]),
+        };
+        // An operator has removed this proxy, and the application has moved without it.
+        if is_serving && !keeps_side && phase != Phase::Closed {
+            actions.insert(0, Action::Close);
+        }
+        self.0.phase = phase;
+        actions
+    }
+
+    /// Every session is held and can move. The result of an earlier hold is ignored.
+    pub fn on_held(&mut self, hold: Hold) {
+        if self.holding(hold).is_some() {
+            self.0.phase = Phase::Held;
+        }
+    }
+
+    /// The hold has reached its limit. Releases everybody, unless that hold is complete or over.
+    pub fn on_hold_failed(&mut self, hold: Hold) -> Vec<Action> {
+        let Some(side) = self.holding(hold) else { return Vec::new() };
+        self.0.phase = Phase::Forwarding;
+        vec![Action::Forward(side), Action::Prepare(hold.policy)]
+    }
+
+    fn holding(&self, hold: Hold) -> Option<Side> {
+        let directive = self.0.directive?;
+        (self.0.phase == Phase::Holding && directive.order == Order::Hold(hold)).then_some(directive.side)
+    }
+}
