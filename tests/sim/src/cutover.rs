@@ -1,13 +1,15 @@
 //! Simulation of cutovers: an application is moved to the target and back while leaders crash, freeze and are cut off.
 //!
-//! `dm-state` and `dm-cutover-machine` make every decision. The driver of `master/src/cutover` is written again in
-//! `driver` and `steps`, with the same order of statements and proposals. Raft is reduced to what the rest of this
+//! `dm-state`, `dm-cutover-machine` and `dm-proxy-gate` make every decision. The driver of `master/src/cutover` is written
+//! again here, with the same order of statements and proposals. Raft is reduced to what the rest of this
 //! crate proves: one log, which accepts an entry only under the leadership that proposed it.
 
 mod clients;
 mod driver;
+mod holds;
 mod log;
 mod nemesis;
+mod proxies;
 mod session;
 mod steps;
 mod world;
@@ -52,6 +54,29 @@ pub enum Mutant {
     ReverseFromNow,
     /// The search for the reverse task does not wait for a proposal with an unknown outcome.
     StaleTaskList,
+    /// A proxy gives up a hold that it has completed.
+    ReleaseAfterReport,
+    /// A proxy obeys whichever directive has arrived last.
+    ObeysDeposedLeader,
+    /// A restarted proxy forwards where its predecessor did, until it gets a directive.
+    RemembersSide,
+    /// The report of an earlier hold counts.
+    StaleReport,
+    /// The first proxy's report counts for all.
+    OneReportSuffices,
+    /// The leader removes a proxy that does not report.
+    RemovesSilentProxy,
+    /// A fall-back does not wait until the proxies have left the target.
+    NoRecall,
+}
+
+/// How the application reaches the servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Path {
+    /// Two thirds of the seeds have one source, the others two or three.
+    Direct,
+    /// Also through two proxies. The run ends with a fall-back.
+    Proxies,
 }
 
 /// What the runs without a violation have covered.
@@ -67,6 +92,10 @@ pub struct Coverage {
     pub n_undos: usize,
     /// Statements that a server executed for a leader who had a successor.
     pub n_late_statements: usize,
+    /// Holds that were complete after an earlier attempt had failed.
+    pub n_repeated_holds: usize,
+    /// How often a proxy has moved its sessions.
+    pub n_moves: usize,
     pub n_writes: u64,
 }
 
@@ -83,19 +112,22 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Runs one seed, and adds to `coverage`. Two thirds of the seeds have one source, the others two or three.
+/// Runs one seed, and adds to `coverage`.
 ///
 /// # Errors
 /// The first broken invariant.
-pub fn run(seed: u64, mutant: Option<Mutant>, coverage: &mut Coverage) -> Result<(), Violation> {
+pub fn run(seed: u64, path: Path, mutant: Option<Mutant>, coverage: &mut Coverage) -> Result<(), Violation> {
     runtime::begin(seed);
-    let n_sources = runtime::draw(|rng| [1, 1, 1, 1, 2, 3][rng.usize(..6)]);
+    let n_sources = if path == Path::Proxies { 1 } else { runtime::draw(|rng| [1, 1, 1, 1, 2, 3][rng.usize(..6)]) };
     world::begin(World::new(n_sources, mutant, std::mem::take(coverage)));
     log::bootstrap();
     runtime::spawn(clients::application());
     runtime::spawn(clients::worker());
     runtime::spawn(clients::monitor());
-    runtime::spawn(nemesis::run());
+    if path == Path::Proxies {
+        proxies::start();
+    }
+    runtime::spawn(nemesis::run(path));
     runtime::run(RUN_LIMIT, || world::with(|world| world.is_over || world.violation.is_some()));
     let mut world = world::end();
     if !world.is_over {

@@ -2,7 +2,7 @@
 //!
 //! `DM_SIM_SEEDS` sets the number of seeds in tens, because these runs are short, and `DM_SEED` the first.
 
-use dm_sim::cutover::{Coverage, Fault, Invariant, Mutant, run};
+use dm_sim::cutover::{Coverage, Fault, Invariant, Mutant, Path, run};
 
 /// Every mutant must be caught by this many seeds, and that many must cover every fault at every step.
 const N_SEEDS: u64 = 600;
@@ -11,21 +11,32 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-#[test]
-fn no_seed_breaks_an_invariant_of_the_cutover() {
+fn run_seeds(path: Path) -> Coverage {
     let first = variable("DM_SEED").unwrap_or(0);
     let n_seeds = variable("DM_SIM_SEEDS").map_or(N_SEEDS, |n| N_SEEDS.max(10 * n));
     let mut coverage = Coverage::default();
     for seed in first..first + n_seeds {
-        run(seed, None, &mut coverage).unwrap_or_else(|violation| panic!("{violation}"));
+        run(seed, path, None, &mut coverage).unwrap_or_else(|violation| panic!("{violation}"));
     }
     let hits = std::mem::take(&mut coverage.hits);
     println!("{n_seeds} seeds: {coverage:?}");
-    for pair in Fault::ALL.into_iter().flat_map(|fault| Fault::AIMS.map(|step| (fault, step))) {
+    let (faults, aims) = Fault::with_aims(path);
+    for pair in faults.into_iter().flat_map(|fault| aims.iter().map(move |step| (fault, *step))) {
         assert!(hits.contains(&pair), "no seed has {pair:?}");
     }
-    let Coverage { n_commits_back, n_commits_merged, n_undos, n_late_statements, .. } = coverage;
+    coverage
+}
+
+#[test]
+fn no_seed_breaks_an_invariant_of_the_cutover() {
+    let Coverage { n_commits_back, n_commits_merged, n_undos, n_late_statements, .. } = run_seeds(Path::Direct);
     assert!(![n_commits_back, n_commits_merged, n_undos, n_late_statements].contains(&0));
+}
+
+#[test]
+fn no_seed_breaks_an_invariant_of_the_proxies() {
+    let Coverage { n_commits_back, n_undos, n_repeated_holds, n_moves, .. } = run_seeds(Path::Proxies);
+    assert!(![n_commits_back, n_undos, n_repeated_holds, n_moves].contains(&0));
 }
 
 #[test]
@@ -43,9 +54,18 @@ fn every_mutant_of_the_cutover_breaks_its_invariant() {
         (Mutant::ResumeBeforeDrop, ExactlyOnce),
         (Mutant::ReverseFromNow, ExactlyOnce),
         (Mutant::StaleTaskList, ExactlyOnce),
+        (Mutant::ReleaseAfterReport, Unnoticed),
+        (Mutant::ObeysDeposedLeader, Unnoticed),
+        (Mutant::RemembersSide, ProxiesAgree),
+        (Mutant::StaleReport, Unnoticed),
+        (Mutant::OneReportSuffices, Unnoticed),
+        (Mutant::RemovesSilentProxy, Unnoticed),
+        (Mutant::NoRecall, ProxiesAgree),
     ] {
-        let breaks =
-            |seed: &u64| run(*seed, Some(mutant), &mut Coverage::default()).is_err_and(|it| it.invariant == invariant);
+        let path = if matches!(invariant, Unnoticed | ProxiesAgree) { Path::Proxies } else { Path::Direct };
+        let breaks = |seed: &u64| {
+            run(*seed, path, Some(mutant), &mut Coverage::default()).is_err_and(|it| it.invariant == invariant)
+        };
         let seed = (0..N_SEEDS).find(breaks).unwrap_or_else(|| panic!("{mutant:?} does not break {invariant:?}"));
         println!("{mutant:?} breaks {invariant:?} with seed {seed}");
     }

@@ -6,6 +6,7 @@ use dm_cutover_machine::{
     Cause, Event, Options,
     options::{Reverse, Runner, Traffic, TrafficCommand},
 };
+use dm_proxy_gate::Policy;
 use dm_state::{
     Command, State,
     command::{BeginCutover, ForgetCutover},
@@ -15,6 +16,7 @@ use dm_state::{
 use super::{
     driver::RETRY,
     log::{Leader, TICK},
+    proxies,
     world::{self, Direction, Invariant, MAX_LATENCY, World, one_in, up_to},
 };
 use crate::runtime::{self, sleep};
@@ -88,6 +90,7 @@ pub(super) async fn operator(leader: Leader) {
     let mut last_cutover = None;
     loop {
         sleep(up_to(Duration::from_millis(150))).await;
+        proxies::remove_dead(&leader).await;
         let (direction, is_calm, is_changed_by_hand, now) = world::with(|world| {
             let direction = world.directions[runtime::draw(|rng| rng.usize(..world.directions.len()))].clone();
             (direction, world.is_calm, world.is_changed_by_hand, world.wall())
@@ -111,12 +114,16 @@ pub(super) async fn operator(leader: Leader) {
             }
             Some(record) if record.cutover.check_reverse().is_ok() => advance(record, Event::AddReverse).await,
             _ if is_calm && world::with(|world| has_ended(world, last_cutover)) => {
+                if world::with(|world| !world.proxies.is_empty()) {
+                    fall_back(&leader).await;
+                }
                 return world::with(|world| world.is_over = true);
             }
             _ => {
                 let options = options(&direction, is_calm);
+                let servers = proxies::servers(&direction);
                 let (Direction { task, opposite, .. }, term) = (direction, leader.term);
-                let (subtasks, target_address) = (Vec::new(), String::new());
+                let (subtasks, target_address) = (vec![servers.files], servers.target_address);
                 let begin = BeginCutover { task, opposite, term, options, subtasks, target_address };
                 let begun = leader.propose(Command::BeginCutover(begin)).await;
                 last_cutover = last_cutover.or(begun.as_ref().ok().filter(|_| is_calm).map(|id| id.0));
@@ -124,6 +131,29 @@ pub(super) async fn operator(leader: Leader) {
             }
         };
     }
+}
+
+/// Takes the last cutover back while a proxy is cut off. All proxies must forward before and afterwards.
+async fn fall_back(leader: &Leader) {
+    let is_flowing = |world: &mut World| {
+        let side = world.state.routes().next().map(|it| it.side);
+        world.state.cutovers().all(|it| it.cutover.is_settled())
+            && world.proxies.iter().all(|it| side.is_some() && it.forwards_to() == side)
+    };
+    let flow = async || {
+        while !world::with(is_flowing) {
+            proxies::remove_dead(leader).await;
+            sleep(PACE).await;
+        }
+    };
+    flow().await;
+    let record = world::with(|world| {
+        (world.is_falling_back, world.proxies[0].cut_until) = (true, runtime::world_time() + up_to(MAX_DOWNTIME));
+        world.directions.iter().find_map(|it| world.state.cutover_in_force(&it.task)).cloned()
+    });
+    let record = record.expect("invariant: the last cutover was committed");
+    leader.advance(&record.cutover, Event::Undo(Cause::FellBack)).await.expect("invariant: the faults are over");
+    flow().await;
 }
 
 /// Whether a cutover after the faults has succeeded, or no further one is possible.
@@ -145,6 +175,7 @@ fn options(direction: &Direction, is_calm: bool) -> Options {
         max_downtime_ms: MAX_DOWNTIME.as_millis() as u64,
         watch_ms: 300,
         traffic,
+        proxies: Policy { max_hold_ms: 100, ..Policy::default() },
         ..Options::default()
     }
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use dm_cutover_machine::{GRACE_MS, Step};
 
 use super::{
-    MAX_FAULT, STORM, clients, driver,
+    MAX_FAULT, Path, STORM, clients, driver,
     log::{self, Leader},
+    proxies,
     world::{self, Master, one_in, up_to},
 };
 use crate::runtime::{self, ProcessId, sleep, timeout};
@@ -40,10 +41,15 @@ pub enum Fault {
     StallWorker,
     /// All masters are down until long after the deadline. A DBA may lift the write block meanwhile.
     Blackout,
+    /// It starts again, perhaps under another name.
+    KillProxy,
+    FreezeProxy,
+    /// It is cut off from the masters, but reaches the servers.
+    CutProxy,
 }
 
 impl Fault {
-    pub const ALL: [Self; 10] = [
+    const ALL: [Self; 10] = [
         Self::Crash,
         Self::Freeze,
         Self::Isolate,
@@ -56,8 +62,8 @@ impl Fault {
         Self::Blackout,
     ];
 
-    /// The steps that faults are aimed at: all but [`Step::Restore`], which only a fall-back enters.
-    pub const AIMS: [Step; 12] = [
+    /// All but those of a fall-back and of the proxies.
+    const AIMS: [Step; 12] = [
         Step::Check,
         Step::Prepare,
         Step::PauseTraffic,
@@ -71,14 +77,23 @@ impl Fault {
         Step::Unblock,
         Step::Revert,
     ];
+
+    /// The faults of a run, and the steps that they are aimed at.
+    pub fn with_aims(path: Path) -> (Vec<Self>, Vec<Step>) {
+        let (mut faults, mut aims) = (Vec::from(Self::ALL), Vec::from(Self::AIMS));
+        if path == Path::Proxies {
+            faults.extend([Self::KillProxy, Self::FreezeProxy, Self::CutProxy]);
+            aims.push(Step::Hold);
+        }
+        (faults, aims)
+    }
 }
 
-pub(super) async fn run() {
+pub(super) async fn run(path: Path) {
+    let (faults, aims) = Fault::with_aims(path);
     elect();
     while runtime::world_time() < STORM && !world::with(|world| world.is_changed_by_hand) {
-        let (fault, aim) = runtime::draw(|rng| {
-            (Fault::ALL[rng.usize(..Fault::ALL.len())], Fault::AIMS[rng.usize(..Fault::AIMS.len())])
-        });
+        let (fault, aim) = runtime::draw(|rng| (faults[rng.usize(..faults.len())], aims[rng.usize(..aims.len())]));
         let aimed = async {
             while !steps().contains(&aim) {
                 log::changed().await;
@@ -124,6 +139,9 @@ async fn strike(fault: Fault, duration: Duration) {
             }
             Fault::IdleReader => world.servers[server].read_until = until,
             Fault::StallWorker => world.worker_stalled_until = until,
+            Fault::KillProxy => world.proxies[server].kill(until, world.mutant),
+            Fault::FreezeProxy => world.proxies[server].frozen_until = until,
+            Fault::CutProxy => world.proxies[server].cut_until = until,
         }
         (master.process, master.is_lost)
     });
@@ -159,7 +177,7 @@ async fn black_out() {
         world.skipped += Duration::from_millis(2 * GRACE_MS);
         let is_running = |task| world.state.cutover(task).is_some_and(|it| !it.cutover.is_settled());
         let direction = world.directions.iter().find(|it| is_running(&it.task)).cloned();
-        if let Some(direction) = direction.filter(|_| !world.is_writable() && one_in(2)) {
+        if let Some(direction) = direction.filter(|_| world.proxies.is_empty() && !world.is_writable() && one_in(2)) {
             world.note("a DBA lifts the write block".to_owned());
             world.is_changed_by_hand = true;
             direction.sources.into_iter().for_each(|idx| world.set_blocked(idx, false));
@@ -178,6 +196,9 @@ fn elect() {
     let leader = Leader::new(term);
     for direction in directions {
         runtime::spawn_in(process, driver::supervise(leader.clone(), direction));
+    }
+    for idx in 0..world::with(|world| world.proxies.len()) {
+        runtime::spawn_in(process, proxies::serve(leader.clone(), idx));
     }
     runtime::spawn_in(process, clients::operator(leader));
 }

@@ -16,14 +16,14 @@ use dm_state::{
 use futures::future::{join_all, try_join_all};
 
 use super::{
-    Mutant,
+    Mutant, holds,
     log::{self, Failed, Leader, Result},
     session::{Session, Statement},
     world::{self, Direction, World, source_id},
 };
 use crate::runtime::sleep;
 
-const POLL: Duration = Duration::from_millis(10);
+pub(super) const POLL: Duration = Duration::from_millis(10);
 
 /// What the steps up to the commit point pass on.
 pub(super) struct Prepared {
@@ -46,6 +46,11 @@ impl Run<'_> {
         match (step, memory.take()) {
             (Step::Check, _) => return Ok(self.check()),
             (Step::Prepare, _) => *memory = Some(self.prepare().await?),
+            (Step::Hold, Some(prepared)) => {
+                let event = holds::hold(self).await?;
+                *memory = Some(prepared);
+                return Ok(event);
+            }
             (Step::Block, Some(mut prepared)) => {
                 try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Block))).await?;
                 let marks = try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
@@ -61,7 +66,7 @@ impl Run<'_> {
                 *memory = Some(prepared);
                 return Ok(Event::Commit(point));
             }
-            (Step::PauseTraffic | Step::Block | Step::Drain | Step::HandOver, _) => {
+            (Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver, _) => {
                 return Ok(Event::Undo(Cause::LeaderChanged));
             }
             (Step::Open, Some(prepared)) => prepared.target.execute(Statement::Unblock).await.map(drop)?,
@@ -77,7 +82,8 @@ impl Run<'_> {
             }
             (Step::Reverse, _) => self.reverse().await?,
             (Step::Watch, _) => sleep(Duration::from_millis(self.cutover.options.watch_ms)).await,
-            (Step::Restore, _) => unreachable!("the operator never falls back"),
+            (Step::Recall, _) => holds::recall(self).await,
+            (Step::Restore, _) => self.stop_task(&self.direction.opposite).await?,
             (Step::Unblock, _) => self.unblock().await?,
             (Step::Revert, _) => self.revert().await?,
         }

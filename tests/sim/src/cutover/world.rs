@@ -6,7 +6,7 @@ use dm_model::{SourceId, TaskName, UnixMillis};
 use dm_state::State;
 use tokio::sync::Notify;
 
-use super::{Coverage, Mutant};
+use super::{Coverage, Mutant, proxies::Host};
 use crate::runtime::{self, ProcessId, sleep};
 
 /// The longest delay of a message on a healthy link.
@@ -23,6 +23,10 @@ pub enum Invariant {
     BoundedOutage,
     /// After the faults every cutover ends, replication catches up, and one more cutover succeeds.
     Ends,
+    /// No proxy forwards to a blocked server, or closes its sessions without a fall-back.
+    Unnoticed,
+    /// Two proxies never forward to different sides.
+    ProxiesAgree,
 }
 
 /// A database server. Write number `n` of a shard follows write `n - 1`; source `i` has shard `i`.
@@ -88,6 +92,9 @@ pub(super) struct World {
     pub skipped: Duration,
     /// A DBA has changed the servers without DM.
     pub is_changed_by_hand: bool,
+    pub proxies: Vec<Host>,
+    /// The operator has accepted that writes are lost, and that the target stays writable.
+    pub is_falling_back: bool,
     pub is_calm: bool,
     pub is_over: bool,
     pub violation: Option<Invariant>,
@@ -217,7 +224,9 @@ impl World {
     }
 
     pub(super) fn violate(&mut self, invariant: Invariant, text: String) {
-        if self.violation.is_none() {
+        let is_waived =
+            self.is_falling_back && matches!(invariant, Invariant::OneWritableSide | Invariant::ExactlyOnce);
+        if self.violation.is_none() && !is_waived {
             self.violation = Some(invariant);
             self.note(text);
         }
