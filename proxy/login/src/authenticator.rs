@@ -52,7 +52,7 @@ impl Authenticator {
     }
 
     /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client
-    /// is told. Returns the client's stream, on which the OK has been sent.
+    /// is told; `on_response` is called at the client's first packet. Returns the client's stream, after the OK.
     ///
     /// # Errors
     /// The server refused, or a peer failed. The client has been sent the error.
@@ -61,6 +61,7 @@ impl Authenticator {
         socket: TcpStream,
         server: &Server,
         announce: impl FnOnce(u32) -> u32,
+        on_response: impl FnOnce(),
     ) -> Result<(Stream, Connection, Identity)> {
         // Boxed, so that a session's task does not keep the memory of its login.
         Box::pin(async move {
@@ -70,11 +71,12 @@ impl Authenticator {
                 Packets { stream: &mut socket, peer, sequence: 0 }.report(Greeted::open(server).await).await?;
             let offer =
                 Greeting { connection_id: announce(greeted.greeting.connection_id), ..greeted.greeting.clone() };
-            let (mut stream, login) = match limited(peer, async { Ok(self.greet(socket, offer).await) }).await {
-                Ok(Ok(responded)) => responded,
-                Ok(Err(error)) => return greeted.abandon(error).await,
-                Err(timeout) => return greeted.abandon(Error::Connection(peer, timeout)).await,
-            };
+            let (mut stream, login) =
+                match limited(peer, async { Ok(self.greet(socket, offer, on_response).await) }).await {
+                    Ok(Ok(responded)) => responded,
+                    Ok(Err(error)) => return greeted.abandon(error).await,
+                    Err(timeout) => return greeted.abandon(Error::Connection(peer, timeout)).await,
+                };
             let mut client = Packets { sequence: 2 + u8::from(stream.is_tls()), stream: &mut stream, peer };
             let tls = greeted.tls_for(login.capabilities).and_then(|tls| {
                 relay::check(&login.proof)?;
@@ -132,12 +134,18 @@ impl Authenticator {
     }
 
     /// Sends `offer` and reads the response, whose `CLIENT_SSL` then says whether the client really uses TLS.
-    async fn greet(&self, mut socket: TcpStream, mut offer: Greeting) -> Result<(Stream, Response)> {
+    async fn greet(
+        &self,
+        mut socket: TcpStream,
+        mut offer: Greeting,
+        on_response: impl FnOnce(),
+    ) -> Result<(Stream, Response)> {
         let peer = Peer::Client;
         let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
         let certificate = self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
         offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
         let first = Packets { stream: &mut socket, peer, sequence: 0 }.ask(&offer.encode()).await?;
+        on_response();
         let mut stream = match certificate.filter(|_| Response::is_tls_request(&first)) {
             Some(config) => {
                 let stream = Box::pin(TlsAcceptor::from(config).accept(socket)).await;

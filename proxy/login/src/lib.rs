@@ -4,7 +4,7 @@
 //! # use dm_proxy_login::{Authenticator, ClientTls, Result, Server};
 //! # async fn serve(socket: tokio::net::TcpStream, source: Server, target: Server) -> Result<()> {
 //! let authenticator = Authenticator::new(ClientTls::SelfSigned)?;
-//! let (client, active, identity) = authenticator.accept(socket, &source, |id| id).await?;
+//! let (client, active, identity) = authenticator.accept(socket, &source, |id| id, || {}).await?;
 //! let standby = authenticator.connect(&identity, &target).await?;
 //! # Ok(()) }
 //! ```

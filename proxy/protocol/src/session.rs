@@ -184,6 +184,9 @@ impl Session {
         // The other server may lack the program that has set a variable.
         if let Some(Snapshot(state)) = self.snapshot.take() {
             state.user_variables.keys().for_each(|name| self.footprint.add(Trace::UserVariable(name.clone())));
+            for name in state.settings.variables.keys().filter(|name| state.footprint.has_variable(name)) {
+                self.footprint.add(Trace::Variable(name.clone()));
+            }
         }
         self.transaction.on_switch(standby.status);
         self.diagnostics.has_lost_sequences |= self.dialect == Dialect::MariaDb;
@@ -201,6 +204,11 @@ impl Session {
             let Trace::Table(database, name) = trace else { return None };
             Some((sql::printable(database), sql::printable(name)))
         })
+    }
+
+    /// Whether the last command has called `CONNECTION_ID()`.
+    pub fn has_read_connection_id(&self) -> bool {
+        self.command.effects.reads_connection_id
     }
 
     /// The last command, if it was a statement or a reset and has succeeded.

@@ -16,8 +16,10 @@ use crate::{
 
 /// A survey reports the sessions that have not answered by then as not checked.
 const SURVEY_LIMIT: Duration = Duration::from_secs(20);
-/// A hold does not wait for a login that is older: anybody can open a connection and stay silent.
+/// A hold does not wait for a login that is older: anybody can begin one and never finish it.
 const STALE_LOGIN: Duration = Duration::from_secs(3);
+/// How often a hold checks for silent clients, which cause no event.
+const SILENCE_POLL: Duration = Duration::from_millis(20);
 
 /// Controls the sessions of a [`Service`](crate::Service).
 #[derive(Clone)]
@@ -83,7 +85,8 @@ impl Handle {
     /// The sessions that were not held after [`Policy::max_hold_ms`]. The others stay held until [`Self::forward`].
     pub fn hold(&self, hold: Hold) -> impl Future<Output = Result<Held, Vec<Report>>> + Send + use<> {
         let round = self.0.order(|registry| registry.hold = Some(hold));
-        let (shared, attempt) = (self.0.clone(), Attempt { round, started: Instant::now() });
+        let max_silence = Duration::from_millis(hold.policy.max_hold_ms / 2).min(STALE_LOGIN);
+        let (shared, attempt) = (self.0.clone(), Attempt { round, started: Instant::now(), max_silence });
         async move { attempt.complete(&shared, hold.policy).await }
     }
 
@@ -107,6 +110,8 @@ impl Handle {
 struct Attempt {
     round: u64,
     started: Instant,
+    /// A client that ignores its greeting for longer is taken for a health check or a scanner, and is not awaited.
+    max_silence: Duration,
 }
 
 impl Attempt {
@@ -115,8 +120,7 @@ impl Attempt {
         let mut closed = Vec::new();
         // A running statement is closed last: it may only be waiting for a lock of an idle session.
         for (wait, spared) in [(limit * 3 / 4, &[Stage::Pinned(Pin::Command), Stage::Login][..]), (limit, &[])] {
-            let all_held = shared.until(|registry| self.awaited(registry).next().is_none());
-            if timeout_at(self.started + wait, all_held).await.is_err() && policy.closes_pinned {
+            if timeout_at(self.started + wait, self.all_held(shared)).await.is_err() && policy.closes_pinned {
                 closed.extend(self.evict_pinned(&shared.lock(), spared));
             }
         }
@@ -131,11 +135,17 @@ impl Attempt {
         Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed })
     }
 
+    async fn all_held(self, shared: &Shared) {
+        let all_held = || shared.until(|registry| self.awaited(registry).next().is_none());
+        while timeout(SILENCE_POLL, all_held()).await.is_err() {}
+    }
+
     /// The sessions that are not held. It begins with those that were woken last, so it finds one quickly.
     fn awaited(self, registry: &Registry) -> impl Iterator<Item = &Entry> {
         registry.entries.values().rev().filter(move |entry| {
             let is_stale = entry.stage == Stage::Login && entry.since + STALE_LOGIN < self.started;
-            *entry.stage_in(self.round) != Stage::Ready && !is_stale && !entry.is_evicted()
+            let is_silent = entry.silent_since.is_some_and(|since| since.elapsed() >= self.max_silence);
+            *entry.stage_in(self.round) != Stage::Ready && !is_stale && !is_silent && !entry.is_evicted()
         })
     }
 

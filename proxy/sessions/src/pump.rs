@@ -90,6 +90,9 @@ impl<'a> Pump<'a> {
         let n_bytes = ready!(self.server.poll_read(cx, buffer))?;
         let was_idle = self.protocol.is_idle();
         self.protocol.on_server(&mut buffer[..n_bytes])?;
+        if self.protocol.has_read_connection_id() {
+            self.ticket.claim([self.connection_id]);
+        }
         self.client.write(cx, &buffer[..n_bytes])?;
         if !was_idle && self.protocol.is_idle() {
             self.ticket.shared.n_commands.fetch_add(1, Ordering::Relaxed);

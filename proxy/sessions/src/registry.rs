@@ -51,7 +51,7 @@ pub(crate) struct Registry {
     /// By a key that ascends with each login.
     pub(crate) entries: BTreeMap<u64, Entry>,
     pub(crate) next_key: u64,
-    /// The keys, by the connection id that the client was told.
+    /// The keys, by the connection ids that the clients were told.
     pub(crate) announced: BTreeMap<u32, u64>,
     pub(crate) counters: Counters,
 }
@@ -74,6 +74,10 @@ pub(crate) struct Entry {
     pub(crate) stage: Stage,
     /// The start of the login, or of the obstacle.
     pub(crate) since: Instant,
+    /// When the client was greeted, until it responds.
+    pub(crate) silent_since: Option<Instant>,
+    /// Its ids in [`Registry::announced`].
+    pub(crate) announced_ids: Vec<u32>,
     /// Without its obstacle, which follows from `stage`.
     pub(crate) report: Report,
 }

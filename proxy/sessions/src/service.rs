@@ -95,13 +95,14 @@ fn log_panic(result: Result<(), JoinError>) {
 
 async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
     let limit = shared.lock().hold.map_or(ADMISSION_LIMIT, |hold| Duration::from_millis(hold.max_wait_ms));
-    let Ok((mut ticket, side)) = timeout(limit, Ticket::admit(&shared, address)).await else {
+    let Ok((ticket, side)) = timeout(limit, Ticket::admit(&shared, address)).await else {
         shared.lock().counters.n_failed_logins += 1;
         let _ = socket.write_all(&error_packet(0, "no dm-master has confirmed which server is active")).await;
         return;
     };
-    let options = &shared.options;
-    let mut session = match options.authenticator.accept(socket, options.server(side), |id| ticket.announce(id)).await {
+    let (options, announce) = (&shared.options, |id| ticket.announce(id, side));
+    let on_response = || ticket.publish(|entry| entry.silent_since = None);
+    let mut session = match options.authenticator.accept(socket, options.server(side), announce, on_response).await {
         Ok((client, server, identity)) => Session::new(&ticket, Pump::new(&ticket, side, client, server, identity)),
         Err(error) if error.is_abandoned() => return,
         Err(error) => {

@@ -23,7 +23,6 @@ pub(crate) struct Ticket {
     pub(crate) shared: Arc<Shared>,
     key: u64,
     signal: Arc<Signal>,
-    announced_id: Option<u32>,
 }
 
 /// An order, with what a session needs to obey it.
@@ -62,29 +61,45 @@ impl Ticket {
             is_locked: false,
         };
         let (stage, since) = (Stage::Login, Instant::now());
-        registry.entries.insert(key, Entry { signal: signal.clone(), side, round: 0, stage, since, report });
+        registry.entries.insert(
+            key,
+            Entry {
+                signal: signal.clone(),
+                side,
+                round: 0,
+                stage,
+                since,
+                silent_since: None,
+                announced_ids: Vec::new(),
+                report,
+            },
+        );
         registry.next_key += 1;
-        Some((Self { shared: shared.clone(), key, signal, announced_id: None }, side))
+        Some((Self { shared: shared.clone(), key, signal }, side))
     }
 
-    /// Chooses the connection id for the greeting: the server's own, unless a session has brought that id from the
-    /// other server. Some drivers read it as a signed integer.
-    pub(crate) fn announce(&mut self, server_id: u32) -> u32 {
-        self.publish(|entry| entry.report.connection = server_id.into());
+    /// Chooses the connection id for the greeting: see [`id_mask`]. If that is taken, any free one.
+    pub(crate) fn announce(&self, server_id: u32, side: Side) -> u32 {
+        self.publish(|entry| (entry.report.connection, entry.silent_since) = (server_id.into(), Some(Instant::now())));
+        self.claim([server_id ^ id_mask(side)].into_iter().chain((0..1 << 31).rev())).unwrap_or(server_id)
+    }
+
+    /// Lets the first free id of `candidates` name this session in a `KILL`.
+    pub(crate) fn claim(&self, candidates: impl IntoIterator<Item = u32>) -> Option<u32> {
         let mut registry = self.shared.lock();
-        let mut candidates = [server_id].into_iter().chain((0..1 << 31).rev());
-        let id = candidates.find(|id| !registry.announced.contains_key(id)).unwrap_or(server_id);
+        let id = candidates.into_iter().find(|id| !registry.announced.contains_key(id))?;
+        registry.entries.get_mut(&self.key)?.announced_ids.push(id);
         registry.announced.insert(id, self.key);
-        *self.announced_id.insert(id)
+        Some(id)
     }
 
-    /// Translates the id in a `KILL` that goes to `side`. An id that no client was told is the server's.
+    /// Translates the id in a `KILL` that goes to `side`. An unknown id counts as one from another proxy's greeting.
     pub(crate) fn kill_id(&self, id: u64, side: Side) -> u64 {
         let registry = self.shared.lock();
         match u32::try_from(id).ok().and_then(|id| registry.entries.get(registry.announced.get(&id)?)) {
             Some(victim) if victim.side == side => victim.report.connection,
             Some(moving) => moving.report.standby_connection.unwrap_or(0),
-            None => id,
+            None => id ^ u64::from(id_mask(side)),
         }
     }
 
@@ -127,11 +142,19 @@ impl Ticket {
     }
 }
 
+/// The bit in which the id of a greeting differs from the server's. So every proxy can translate the ids of the active
+/// side, and an id of the other side names no connection. Bit 31 is avoided, because some drivers read a signed integer.
+fn id_mask(side: Side) -> u32 {
+    match side {
+        Side::Source => 0,
+        Side::Target => 1 << 30,
+    }
+}
+
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut registry = self.shared.lock();
-        registry.entries.remove(&self.key);
-        if let Some(id) = self.announced_id {
+        for id in registry.entries.remove(&self.key).into_iter().flat_map(|entry| entry.announced_ids) {
             registry.announced.remove(&id);
         }
         self.shared.progress.notify_waiters();

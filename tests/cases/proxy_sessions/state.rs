@@ -11,6 +11,7 @@ use anyhow::Result;
 use dm_proxy_protocol::Programs;
 use dm_tests::{MariaDb, MySql, Server, ServerOptions, Version};
 use mysql_async::prelude::Queryable;
+use tokio::task::spawn_blocking;
 
 async fn with_schema(server: Server) -> Result<Server> {
     let lines = include_str!("state/schema.sql").lines();
@@ -19,13 +20,19 @@ async fn with_schema(server: Server) -> Result<Server> {
     Ok(server)
 }
 
-async fn check(source: &Server, target: &Server) -> Result<()> {
+async fn programs(source: &Server) -> Result<Programs> {
     let mut root = source.root().await?;
     let variables = root.query_map("SHOW GLOBAL VARIABLES", |(name, _): (String, mysql_async::Value)| name).await?;
-    let programs = Programs::new(root.query(Programs::QUERY).await?, &variables.into_iter().collect());
-    let ports = [source.port(), target.port()];
-    tokio::task::spawn_blocking(move || stories::play_all(ports, &programs).and_then(|()| moves::check_all(ports)))
-        .await?
+    Ok(Programs::new(root.query(Programs::QUERY).await?, &variables.into_iter().collect()))
+}
+
+async fn check(source: &Server, target: &Server) -> Result<()> {
+    let (ports, stored) = ([source.port(), target.port()], programs(source).await?);
+    spawn_blocking(move || stories::play_all(ports, &stored).and_then(|()| moves::check_all(ports))).await??;
+    source.execute_as_root(&["SET GLOBAL init_connect = 'SET time_zone = ''+05:00'', @tenant = 7'"]).await?;
+    let initial = programs(source).await?;
+    spawn_blocking(move || moves::state_of_the_login_returns(ports, &initial)).await??;
+    source.execute_as_root(&["SET GLOBAL init_connect = ''"]).await
 }
 
 /// Two connections to one server share no session state.

@@ -85,6 +85,9 @@ impl Session {
             if self.diagnostics.begin_saving() { client.rows(b"SHOW WARNINGS").await? } else { Vec::new() };
         let [isolation, read_only] = ["transaction_isolation", "transaction_read_only"]
             .map(|name| format!("@@session.{}", self.dialect.variable(name)));
+        // A login changes it without a statement, by `CLIENT_IGNORE_SPACE` or `init_connect`.
+        let sql_mode =
+            if self.footprint.has_variable("sql_mode") { "@@sql_mode" } else { "NULLIF(@@sql_mode,@@global.sql_mode)" };
         let [
             found_rows,
             last_insert_id,
@@ -105,7 +108,7 @@ impl Session {
                 "@@character_set_results",
                 "@@collation_connection",
                 "(@@autocommit+0)",
-                "@@sql_mode",
+                sql_mode,
                 &isolation,
                 &format!("({read_only}+0)"),
             ])
@@ -125,7 +128,7 @@ impl Session {
         keep("collation_connection", setting(&collation));
         keep("autocommit", setting(&autocommit));
         keep("transaction_isolation", setting(&isolation));
-        if self.footprint.has_variable("sql_mode") {
+        if sql_mode.bytes.is_some() {
             keep("sql_mode", setting(&sql_mode));
         }
         if read_only.to_text() == "1" {

@@ -17,11 +17,13 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Returns the rows for [`Programs::new`]: kind, database, name and body.
+    /// Returns the rows for [`Programs::new`]: kind, database, name and body. `init_connect` counts as a trigger,
+    /// because no statement names it. The other server may lack it, and does not repeat it after a reset.
     pub const QUERY: &str = "SELECT * FROM (\
         SELECT CAST(routine_type AS BINARY) kind, CAST(routine_schema AS BINARY) db, \
         CAST(routine_name AS BINARY) name, CAST(routine_definition AS BINARY) body FROM information_schema.routines \
         UNION ALL SELECT 'TRIGGER', trigger_schema, trigger_name, action_statement FROM information_schema.triggers \
+        UNION ALL SELECT 'TRIGGER', '', 'init_connect', IFNULL(@@global.init_connect, '') \
         UNION ALL SELECT 'VIEW', table_schema, table_name, view_definition FROM information_schema.views \
         WHERE table_schema NOT IN ('sys', 'mysql')) programs WHERE db NOT IN ('sys', 'mysql')";
 

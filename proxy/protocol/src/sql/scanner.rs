@@ -33,6 +33,7 @@ pub(crate) struct Effects {
     pub(crate) is_diagnostic: bool,
     pub(crate) advances_sequence: bool,
     pub(crate) kills: bool,
+    pub(crate) reads_connection_id: bool,
 }
 
 pub(crate) struct Scanner {
@@ -270,6 +271,7 @@ impl Reader {
             b"" | b"values" | b"in" | b"and" | b"or" | b"where" => {}
             b"get_lock" => self.expected = Expected::LockName,
             b"found_rows" | b"row_count" => self.effects.reads_diagnostics = true,
+            b"connection_id" => self.effects.reads_connection_id = true,
             b"lastval" => self.add(Trace::Untracked(Untracked::Sequence)),
             name => self.add(routine(name)),
         }

@@ -26,6 +26,7 @@ pub(super) async fn check_all(servers: &Servers) -> Result<()> {
     }
     standby_follows_reset_and_change_of_user(servers).await?;
     kill_finds_a_moved_session(servers).await?;
+    kill_through_another_proxy_spares_strangers(servers).await?;
     pipeline_is_split_after_the_commit(servers).await
 }
 
@@ -82,6 +83,22 @@ async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
     // Some servers answer an interrupted SLEEP() with an error.
     tokio::try_join!(kill, async { Ok(victim.query_drop("SELECT SLEEP(600)").await.ok()) })?;
     Ok(victim.ping().await?)
+}
+
+async fn kill_through_another_proxy_spares_strangers(servers: &Servers) -> Result<()> {
+    let (own, other) = (servers.proxy().await?, servers.proxy().await?);
+    tokio::try_join!(own.move_to(Side::Target), other.move_to(Side::Target))?;
+    let mut killer = other.session("DO 1").await?;
+    // The source may have given the same id to a session that has moved.
+    let mut stranger = Conn::new(own.opts(plain("app")).tcp_port(servers.target.port())).await?;
+    let _tidb_only_warns = killer.query_drop(format!("KILL {}", stranger.id())).await;
+    stranger.query_drop("DO 1").await?;
+
+    let (mut remote, mut local) = (own.session("DO 1").await?, other.session("DO 1").await?);
+    let remote_id: u64 = value(&mut remote, "SELECT CONNECTION_ID()").await?;
+    let local_id: u64 = value(&mut local, "SELECT CONNECTION_ID()").await?;
+    killer.query_drop(format!("KILL {}; KILL {local_id}", remote.id())).await?;
+    connections(&servers.target, &format!("id IN ({remote_id}, {local_id})"), 0).await
 }
 
 async fn pipeline_is_split_after_the_commit(servers: &Servers) -> Result<()> {

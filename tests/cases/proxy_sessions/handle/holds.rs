@@ -134,7 +134,8 @@ async fn silent_client_does_not_prevent_a_hold(servers: &Servers) -> Result<()> 
     let proxy = servers.proxy().await?;
     let mut silent = TcpStream::connect(("127.0.0.1", proxy.port)).await?;
     silent.read_u8().await?;
-    let held = wait::until("a hold", LIMIT, async || proxy.hold(BRIEF).await.map(Some)).await?;
+    // The first hold: before the next, a scanner would have connected again.
+    let held = proxy.hold(BRIEF).await?;
     assert_eq!(held.connections.len(), 1);
     Ok(())
 }

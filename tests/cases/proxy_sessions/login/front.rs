@@ -115,7 +115,8 @@ impl Front {
         let port = listener.local_addr()?.port();
         let login = tokio::spawn(async move {
             let (socket, _) = listener.accept().await.unwrap();
-            let (client, mut server, identity) = front.authenticator.accept(socket, &front.source, |id| id).await?;
+            let (client, mut server, identity) =
+                front.authenticator.accept(socket, &front.source, |id| id, || {}).await?;
             if let Some(target) = target {
                 server = front.authenticator.connect(&identity, &target).await?;
             }

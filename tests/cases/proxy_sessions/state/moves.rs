@@ -9,7 +9,23 @@ use super::stories::describe;
 pub(super) fn check_all(ports: [u16; 2]) -> Result<()> {
     rows_that_arrive_during_the_hold_are_visible(ports)?;
     released_locks_are_forgotten(ports)?;
+    a_prepared_begin_leaves_mariadb(ports)?;
     what_is_lost_gives_an_error(ports)
+}
+
+/// Only the source has the `init_connect` that `programs` describes. The way back uses a connection that was reset.
+pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -> Result<()> {
+    /// Node's mysql2 sets it by default.
+    const IGNORE_SPACE: u32 = 1 << 8;
+    let mut client = Client::connect(ports, "app", IGNORE_SPACE)?;
+    for programs in [programs, &Programs::default()] {
+        let pin = client.hold(programs)?;
+        ensure!(pin.is_none(), "{pin:?}");
+        client = client.switch()?;
+        let state = query(&mut client, "SELECT CONCAT_WS(' ', @@time_zone, @tenant, COUNT (*)) s FROM one.t")?;
+        ensure!(state.ends_with("+05:00 7 1"), "{state}");
+    }
+    Ok(())
 }
 
 fn query(client: &mut Client, sql: &str) -> Result<String> {
@@ -43,6 +59,22 @@ fn released_locks_are_forgotten(ports: [u16; 2]) -> Result<()> {
     ensure!(client.hold(&Programs::default())? == Some(Pin::UserLock));
     query(&mut client, "DO RELEASE_LOCK('kept')")?;
     ensure!(client.hold(&Programs::default())?.is_none());
+    Ok(())
+}
+
+/// sysbench prepares it where it can.
+fn a_prepared_begin_leaves_mariadb(ports: [u16; 2]) -> Result<()> {
+    for prepare in ["\x16BEGIN", "\x16start transaction read write"] {
+        let mut client = Client::connect(ports, "app", 0)?;
+        if client.dialects[0] == Dialect::MariaDb {
+            client.run(prepare.as_bytes())?;
+            ensure!(client.hold(&Programs::default())?.is_none());
+            let mut client = client.switch()?;
+            client.run(b"\x17\x01\0\0\0\0\x01\0\0\0")?;
+            query(&mut client, "INSERT INTO one.t VALUES (3, 'undone'); ROLLBACK")?;
+            ensure!(!query(&mut client, "SELECT name FROM one.t")?.contains("undone"));
+        }
+    }
     Ok(())
 }
 
