@@ -95,6 +95,19 @@ impl Statements {
 }
 
 impl Definition {
+    /// Whether it is `BEGIN` or `START TRANSACTION`, which MariaDB can prepare and MySQL cannot (error 1295).
+    pub(crate) fn is_begin(&self) -> bool {
+        self.effects.next_transaction == Some(false)
+            && match &sql::tokens(&self.text, self.escapes)[..] {
+                [verb] => verb.is("begin"),
+                [verb, noun, ..] => {
+                    (verb.is("begin") && noun.is("work")) || (verb.is("start") && noun.is("transaction"))
+                }
+                [] => false,
+            }
+            && self.text.len() < HEAD_BYTES
+    }
+
     fn size_bytes(&self) -> usize {
         self.text.len() + 2 * self.n_parameters + 256 * (2 + self.effects.footprint.0.len())
     }

@@ -132,7 +132,9 @@ impl Standby {
             self.apply(client, context.as_deref().unwrap_or(&state.settings), state).await?;
             let object = || format!("the prepared statement `{}`", sql::excerpt(&definition.text, definition.escapes));
             let command = if definition.name.is_some() { code::QUERY } else { code::PREPARE };
-            let outcome = client.run(command, &definition.text).await?.accepted(object)?;
+            // BEGIN runs as text, but the client may still reset or close its id.
+            let text = if definition.is_begin() { b"DO 0" } else { &definition.text[..] };
+            let outcome = client.run(command, text).await?.accepted(object)?;
             // The columns may differ: each execution describes them again, as it does after ALTER TABLE.
             if outcome.n_parameters != definition.n_parameters {
                 client.run(code::CLOSE, &outcome.statement_id.to_le_bytes()).await?;

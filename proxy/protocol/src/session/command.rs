@@ -108,8 +108,9 @@ impl Session {
             // Such as replication, whose response never ends.
             _ => (command.code, command.head[0]) = (code::UNKNOWN, code::UNKNOWN),
         }
-        // A prepared KILL runs as text; the response is the same.
-        if command.effects.kills
+        // A prepared KILL or BEGIN runs as text; the response is the same.
+        let statement = self.statements.by_id.get(&command.statement_id);
+        if (command.effects.kills || statement.is_some_and(|statement| statement.definition.is_begin()))
             && let Some(text) = command.sql(&self.statements)
         {
             if let Some(statement) = self.statements.by_id.get_mut(&mem::take(&mut command.statement_id)) {
