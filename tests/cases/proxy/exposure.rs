@@ -1,8 +1,15 @@
-//! The warning about accounts that a proxy opens to other hosts, and where passwords must not appear.
+//! The warning about accounts that a proxy opens to other hosts, where passwords must not appear, and TLS.
+
+use std::{fs, path::PathBuf};
 
 use anyhow::{Result, ensure};
-use dm_tests::{process::Process, proxy::Proxy};
-use mysql_async::prelude::Queryable;
+use dm_tests::{
+    certificates::{Authority, Signed},
+    cluster::{Cluster, Options},
+    process::Process,
+    proxy::Proxy,
+};
+use mysql_async::{Conn, SslOpts, prelude::Queryable};
 use tokio::{net::TcpStream, process::Command};
 
 use crate::fixture::{PASSWORD, Shop, connect};
@@ -29,5 +36,36 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
     ensure!(!local.process.log_tail(usize::MAX).contains("restricted by host"));
     let found = Command::new("grep").args(["-rl", PASSWORD]).arg(shop.folder.path()).output().await?;
     ensure!(found.status.code() == Some(1), "{found:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_and_clients_verify_its_certificates() -> Result<()> {
+    let mut shop = Shop::start().await?;
+    shop.ok("stop-task shop").await?;
+    shop.target.execute_as_root(&["DROP DATABASE dm_meta", "DROP DATABASE shop"]).await?;
+    let folder = tempfile::tempdir()?;
+    let authority = Authority::create(folder.path(), "own")?;
+    let Signed { cert, key } = authority.sign("dm", &["127.0.0.1"])?;
+    let flag = |(name, path): (&str, &PathBuf)| format!("--{name}={}", path.display());
+    let tls_args = [("ssl-ca", &authority.ca()), ("ssl-cert", &cert), ("ssl-key", &key)].map(flag).to_vec();
+    let flags = [&tls_args[..], &[("listen-ssl-cert", &cert), ("listen-ssl-key", &key)].map(flag)].concat();
+    fs::write(folder.path().join("secret"), "5a".repeat(32))?;
+    let master_args = vec!["--secret-key-path=secret".to_owned()];
+    let options = Options { n_masters: 1, n_workers: 1, tls_args, master_args, ..Options::default() };
+    shop.cluster = Cluster::start(folder.path(), options).await?;
+    let encrypted = format!("password: \"{}\"", shop.cluster.dmctl().run(&["encrypt", "dm"]).await?.stdout.trim());
+    for (command, file) in [("operate-source create", "source.yaml"), ("start-task", "task.yaml")] {
+        let text = fs::read_to_string(shop.folder.path().join(file))?.replace("password: dm", &encrypted);
+        ensure!(text.contains(&encrypted));
+        fs::write(folder.path().join(file), text)?;
+        shop.ok(&format!("{command} {file}")).await?;
+    }
+    let proxy = Proxy::start(&shop.cluster, "shop", "a", &Vec::from_iter(flags.iter().map(String::as_str))).await?;
+    let verified = SslOpts::default().with_root_certs(vec![authority.ca().into()]);
+    let _session = Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(verified)).await?;
+    // That needs `mysql.user`, and so the masters' key for DM's password.
+    let report = shop.json("cutover shop --dry-run").await?.to_string();
+    ensure!(report.contains("1 of 1 session"), "{report}");
     Ok(())
 }
