@@ -11,7 +11,7 @@ fn every_button_shows_a_valid_command() {
             "action" => "exec".to_owned(),
             "block" => "server".to_owned(),
             "accept" => "statements".to_owned(),
-            "max-downtime" => "5s".to_owned(),
+            "max-downtime" | "max-hold" => "5s".to_owned(),
             "command" => "switch".to_owned(),
             "task" | "source" => format!("-{name}'s 🦀"),
             _ => format!("{name} `a`.$b"),

@@ -150,7 +150,7 @@ impl Action {
 
     /// The positional arguments that are not set, and the options that are malformed.
     pub fn missing(&self) -> impl Iterator<Item = &'static str> {
-        let malformed = cutover::max_downtime_ms(self).is_none().then_some("max-downtime");
+        let malformed = ["max-downtime", "max-hold"].into_iter().filter(|name| cutover::millis(self, name).is_none());
         self.verb.arguments.iter().copied().filter(|name| !self.has(name)).chain(malformed)
     }
 

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod history;
 pub mod login;
 pub mod overview;
+mod proxies;
 pub mod task;
 
 use maud::html;

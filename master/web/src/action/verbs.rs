@@ -41,6 +41,7 @@ pub static ALL: &[&Verb] = &[
     &DRAIN,
     &MOVE,
     &REMOVE_WORKER,
+    &REMOVE_PROXY,
 ];
 
 pub static PAUSE: Verb = Verb {
@@ -330,7 +331,7 @@ pub static CHECK_STATEMENTS: Verb = Verb {
     label: "Check statements",
     arguments: &["task"],
     options: &[],
-    switches: &[("forget-log", "Read performance_schema, even if an earlier check was given a log.")],
+    switches: &[("forget-log", "Discard the log that an earlier check was given.")],
     effect: "DM runs the application's plain reads on source and target, and only prepares its other statements. It \
         writes nothing, obeys the throttle, and stops after ten minutes.",
     risk: "",
@@ -412,6 +413,21 @@ pub static REMOVE_WORKER: Verb = Verb {
     tab: "",
     request: |it| {
         Request::OfflineMember(pb::OfflineMemberRequest { r#type: "worker".into(), name: it.get("worker").into() })
+    },
+};
+
+pub static REMOVE_PROXY: Verb = Verb {
+    name: "offline-member --proxy --name",
+    label: "Remove proxy",
+    arguments: &["proxy"],
+    options: &[],
+    switches: &[],
+    effect: "Cutovers no longer wait for the silent proxy.",
+    risk: "If it still runs, its clients stay on their server, and a cutover does not move them.",
+    done: "Proxy removed.",
+    tab: "",
+    request: |it| {
+        Request::OfflineMember(pb::OfflineMemberRequest { r#type: "proxy".into(), name: it.get("proxy").into() })
     },
 };
 

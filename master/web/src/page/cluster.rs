@@ -1,4 +1,4 @@
-//! Masters, workers, and which worker runs each source.
+//! Masters, workers, proxies, and which worker runs each source.
 
 use dm_proto::pb::{self, members::Member};
 use maud::{Markup, html};
@@ -21,6 +21,7 @@ pub struct Members {
     leader: pb::ListLeaderMember,
     masters: pb::ListMasterMember,
     workers: Vec<pb::WorkerInfo>,
+    proxies: Vec<pb::ProxyInfo>,
     placement: pb::ListPlacement,
 }
 
@@ -33,6 +34,7 @@ impl From<pb::ListMemberResponse> for Members {
                 Member::Master(masters) => all.masters = masters,
                 Member::Worker(list) => all.workers = list.workers,
                 Member::Placement(placement) => all.placement = placement,
+                Member::Proxy(list) => all.proxies = list.proxies,
             }
         }
         all
@@ -50,7 +52,7 @@ impl Members {
 
 /// `status` is the answer for all tasks.
 pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> String {
-    let Members { leader, masters, workers, placement } = members;
+    let Members { leader, masters, workers, proxies, placement } = members;
     let has_leader = frame.leaderless_since_ms.is_none();
     let n_alive = if has_leader { count(masters.masters.iter().filter(|it| it.alive).count()) } else { "?".into() };
     let n_online = workers.iter().filter(|it| is_online(it)).count();
@@ -73,6 +75,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
                 table.members { (head(["Worker", "State", "Address", "Sources"])) tbody { @for it in workers { (worker(frame, it)) } } }
             }
         }))
+        (super::proxies::card(frame, proxies))
         @if !status.sources.is_empty() { (sources(frame, members, status)) }
     };
     layout::document(frame, Kind::Live, "Cluster", body)
@@ -82,7 +85,7 @@ fn is_online(worker: &pb::WorkerInfo) -> bool {
     worker.stage != "offline"
 }
 
-fn head(labels: [&str; 4]) -> Markup {
+pub(super) fn head(labels: [&str; 4]) -> Markup {
     html! { thead { tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } } } }
 }
 

@@ -94,3 +94,24 @@ fn only_the_newest_checklist_offers_the_cutover() {
         assert_eq!(buttons(&tab(&frame(""), last, Some(at(3_000)))), ["--dry-run", "--rehearse", ""]);
     }
 }
+
+#[test]
+fn a_cutover_lists_its_proxies_and_only_a_silent_one_can_be_removed() {
+    let proxy =
+        |name: &str, state: &str| pb::ProxyInfo { name: name.into(), state: state.into(), ..Default::default() };
+    let held = pb::ProxyInfo { side: "source".into(), server: "db1:3306".into(), sessions: 2, ..proxy("a", "held") };
+    let blocking = cutover(CutoverStage::Blocking, &[]);
+    assert!(!tab(&frame(""), blocking.clone(), None).contains("Proxies"));
+    let html = tab(&frame(""), pb::CutoverStatus { proxies: vec![held, proxy("b", "silent")], ..blocking }, None);
+    assert!(html.contains("2 sessions on the source, db1:3306"), "{html}");
+    assert!(html.contains("proxy=b") && !html.contains("proxy=a"), "{html}");
+}
+
+#[test]
+fn a_form_chooses_what_the_proxies_do() {
+    let start = action("do=cutover&task=t&max-hold=3s&move-idle-transactions=on");
+    let options = Some(pb::CutoverOptions { max_hold_ms: 3_000, move_idle_transactions: true, ..Default::default() });
+    let request = pb::StartCutoverRequest { task: "t".into(), options, ..Default::default() };
+    assert_eq!(start.request(), Request::StartCutover(request));
+    assert!(!start.with("max-hold", "3").is_complete());
+}

@@ -7,11 +7,13 @@ use crate::action::{Action, Request, Verb};
 /// The parameter with the ID of the cutover that a page has shown. With it, an outdated page cannot affect a later one.
 pub const CUTOVER_ID: &str = "cutover-id";
 
-const OPTIONS: &[&str] = &["block", "accounts", "accept", "skip", "max-downtime"];
+const OPTIONS: &[&str] = &["block", "accounts", "accept", "skip", "max-downtime", "max-hold"];
 const SWITCHES: &[(&str, &str)] = &[
     ("stop-others", "Allow a write block that also stops clients outside the migration."),
     ("no-reverse", "Start no reverse task."),
     ("recompare", "Compare all rows again first."),
+    ("close-sessions", "With dm-proxy: close the sessions that cannot move."),
+    ("move-idle-transactions", "With dm-proxy: move open transactions that have neither written nor locked."),
 ];
 
 pub static DRY_RUN: Verb = Verb {
@@ -53,8 +55,8 @@ pub static CUTOVER: Verb = Verb {
     switches: SWITCHES,
     effect: "Evaluates the checklist again, blocks writes to the source, applies and validates the last changes, and \
         opens the target. If that exceeds the downtime limit, it undoes itself. It continues if you close this page.",
-    risk: "The source stays blocked, and the task is stopped. Unless the masters' configuration has a switch command, \
-        you must point the application to the target yourself.",
+    risk: "The source stays blocked, and the task is stopped. Without dm-proxy, or a switch command in the masters' \
+        configuration, you must point the application to the target yourself.",
     done: "Cutover started.",
     tab: "cutover",
     request: |it| start(it, options(it)),
@@ -155,9 +157,9 @@ pub static COMMAND_DONE: Verb = Verb {
     },
 };
 
-/// `--max-downtime` as a whole number of `ms`, `s` or `m`; 0 stands for the default. `None` if it is malformed.
-pub(in crate::action) fn max_downtime_ms(action: &Action) -> Option<u64> {
-    let text = action.get("max-downtime");
+/// The option `name` as a whole number of `ms`, `s` or `m`; 0 stands for the default. `None` if it is malformed.
+pub(in crate::action) fn millis(action: &Action, name: &str) -> Option<u64> {
+    let text = action.get(name);
     let in_unit = |(unit, unit_ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(unit_ms);
     let given = [("ms", 1), ("s", 1_000), ("m", 60_000)].into_iter().find_map(in_unit);
     given.filter(|ms| *ms > 0).or(text.is_empty().then_some(0))
@@ -173,7 +175,10 @@ fn options(action: &Action) -> pb::CutoverOptions {
         skip: list("skip"),
         recompare: action.has("recompare"),
         reverse: action.has("no-reverse").then_some(false),
-        max_downtime_ms: max_downtime_ms(action).unwrap_or_default(),
+        max_downtime_ms: millis(action, "max-downtime").unwrap_or_default(),
+        max_hold_ms: millis(action, "max-hold").unwrap_or_default(),
+        close_sessions: action.has("close-sessions"),
+        move_idle_transactions: action.has("move-idle-transactions"),
         ..Default::default()
     }
 }

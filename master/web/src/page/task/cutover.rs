@@ -10,7 +10,7 @@ use dm_proto::pb;
 use maud::{Markup, html};
 
 use super::Past;
-use crate::{action::Action, frame::Frame, layout, status::cutover::Cutover, ui};
+use crate::{action::Action, frame::Frame, layout, page::proxies, status::cutover::Cutover, ui};
 
 /// A dry run that was requested in this master's console.
 #[derive(Clone)]
@@ -71,6 +71,7 @@ pub(super) fn render_stopped(frame: &Frame, status: &pb::CutoverStatus, details:
 fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {
     html! {
         (progress::state(frame, cutover, &details.command))
+        (proxies::card(frame, &cutover.0.proxies))
         div.columns id="record" {
             (progress::steps(cutover))
             div {

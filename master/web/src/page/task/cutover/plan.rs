@@ -115,18 +115,26 @@ impl<'a> Plan<'a> {
         let blocks = html! {
             select name="block" { @for (kind, text) in BLOCKS { option value=(kind) selected[action.get("block") == kind] { (text) } } }
         };
-        let downtime = html! {
-            input name="max-downtime" value=(action.get("max-downtime")) placeholder="30s" pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
+        let duration = |name: &str, default: &str| {
+            html! {
+                input name=(name) value=(action.get(name)) placeholder=(default) pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
+            }
         };
         // The item Writers asks for this consent if it needs it.
         let asks_consent = self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
-        let switches = CUTOVER.switches.iter().filter(|(name, _)| !(asks_consent && *name == "stop-others"));
+        let has_proxies = self.checklist.is_some_and(|(list, _)| list.items.iter().any(|it| it.name == "proxies"));
+        let switches = CUTOVER.switches.iter().filter(|(name, _)| match *name {
+            "stop-others" => !asks_consent,
+            "close-sessions" | "move-idle-transactions" => has_proxies,
+            _ => true,
+        });
         let body = html! {
             div.pad.stack {
                 div.fields {
                     (form::field("Write block", "--block", blocks))
                     (form::field("The application's accounts", "--accounts", text("accounts", "DM determines them")))
-                    (form::field("Downtime limit", "--max-downtime", downtime))
+                    (form::field("Downtime limit", "--max-downtime", duration("max-downtime", "30s")))
+                    @if has_proxies { (form::field("Wait for open transactions", "--max-hold", duration("max-hold", "1s"))) }
                     (form::field("Tables that are not compared", "--skip", text("skip", "None")))
                 }
                 div.fields { @for (name, label) in switches {
