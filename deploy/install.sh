@@ -11,7 +11,7 @@ patchelf=${DM_CACHE:-$HOME/.cache/dm}/rocksdb/bin/patchelf
 
 mkdir -p "$prefix/bin" "$prefix/lib/dm"
 prefix=$(cd "$prefix" && pwd)
-install -m 755 "$programs"/{dm-master,dm-worker,dmctl} "$prefix/bin"
+install -m 755 "$programs"/{dm-master,dm-worker,dm-proxy,dmctl} "$prefix/bin"
 
 rocksdb=$("$patchelf" --print-needed "$programs/dm-master" | sed -n '\|^/.*/librocksdb|p')
 if [ -n "$rocksdb" ]; then
@@ -24,6 +24,6 @@ if [ -n "$rocksdb" ]; then
 fi
 "$prefix/bin/dm-master" --version >/dev/null
 
-echo "Installed dmctl, dm-master and dm-worker in $prefix/bin."
+echo "Installed dmctl, dm-master, dm-worker and dm-proxy in $prefix/bin."
 [ "$(command -v dmctl)" -ef "$prefix/bin/dmctl" ] || echo "Put them on your PATH: export PATH=\"$prefix/bin:\$PATH\""
 echo "Next: dmctl migrate mysql://USER@SOURCE:3306/DATABASE mysql://USER@TARGET:3306"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# build.sh PROGRAMS OUT: makes the packages dm-master, dm-worker and dmctl from the programs in a folder.
+# build.sh PROGRAMS OUT: makes the packages dm-master, dm-worker, dm-proxy and dmctl from the programs in a folder.
 # REVISION (1), MAINTAINER and COMPRESSION (xz) may be set.
 set -euo pipefail
 umask 022
@@ -16,14 +16,18 @@ mkdir debian && touch debian/control
 add_service() {
   local name=$1 script
   install -D -m 644 -t "$name/lib/systemd/system" "$deploy/systemd/$name.service"
-  install -D -m 644 -t "$name/etc/dm" "$deploy/debian/$name.toml"
-  mkdir -p "$name/etc/logrotate.d" "$name/DEBIAN"
-  sed "s/@NAME@/$name/g" "$deploy/debian/logrotate" >"$name/etc/logrotate.d/$name"
-  printf '%s\n' "/etc/dm/$name.toml" "/etc/logrotate.d/$name" >"$name/DEBIAN/conffiles"
+  mkdir -p "$name/DEBIAN"
   for script in postinst prerm postrm; do
     sed "s/@NAME@/$name/g" "$deploy/debian/$script" >"$name/DEBIAN/$script"
     chmod 755 "$name/DEBIAN/$script"
   done
+}
+
+add_config() {
+  local name=$1
+  install -D -m 644 -t "$name/etc/dm" "$deploy/debian/$name.toml"
+  mkdir -p "$name/etc/logrotate.d"
+  sed "s/@NAME@/$name/g" "$deploy/debian/logrotate" >"$name/etc/logrotate.d/$name"
 }
 
 pack() { # name, description, further dependencies
@@ -31,6 +35,7 @@ pack() { # name, description, further dependencies
   install -D -t "$name/usr/bin" "$programs/$name"
   install -D -m 644 "$deploy/../LICENSE" "$name/usr/share/doc/$name/copyright"
   mkdir -p "$name/DEBIAN"
+  [ ! -d "$name/etc" ] || find "$name/etc" -type f -printf '/etc/%P\n' | sort >"$name/DEBIAN/conffiles"
   if [[ $(ldd "$programs/$name") == *librocksdb* ]]; then
     echo "warning: $name needs the RocksDB in this machine's cache, so its package is only good for tests" >&2
     libraries=libc6
@@ -54,12 +59,19 @@ END
 }
 
 add_service dm-master
+add_config dm-master
 mkdir -p dm-master/usr/share/dm
 cp -r --no-preserve=mode "$deploy/grafana" "$deploy/prometheus" dm-master/usr/share/dm
 pack dm-master "master of a DM cluster" "passwd, logrotate"
 
 add_service dm-worker
+add_config dm-worker
 pack dm-worker "worker of a DM cluster" "passwd, logrotate"
+
+add_service dm-proxy
+install "$deploy/debian/dm-proxy.postinst" dm-proxy/DEBIAN/postinst
+install -D -m 600 -t dm-proxy/etc/dm "$deploy/debian/dm-proxy.env"
+pack dm-proxy "proxy that moves open connections at a DM cutover" passwd
 
 share=dmctl/usr/share
 mkdir -p $share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}

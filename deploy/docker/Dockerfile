@@ -1,17 +1,17 @@
-# One image with all three programs. In the repository's root: docker build -f deploy/docker/Dockerfile -t dm .
+# One image with all programs. In the repository's root: docker build -f deploy/docker/Dockerfile -t dm .
 # Keep each instruction on one line: `make package-test` reads them.
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends g++ libclang-dev
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --release -p dm-master -p dm-worker -p dmctl
+RUN cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 && rm -rf /var/lib/apt/lists/*
 RUN useradd --uid 10001 --user-group --home-dir /var/lib/dm dm && install -d -o dm -g dm -m 700 /var/lib/dm
-COPY --from=build /src/target/release/dm-master /src/target/release/dm-worker /src/target/release/dmctl /usr/bin/
+COPY --from=build /src/target/release/dm-master /src/target/release/dm-worker /src/target/release/dm-proxy /src/target/release/dmctl /usr/bin/
 # Numeric, or a kubelet cannot verify `runAsNonRoot`.
 USER 10001
 WORKDIR /var/lib/dm
-EXPOSE 8261 8262 8291
+EXPOSE 6033 8261 8262 8291
 CMD ["dmctl", "--help"]

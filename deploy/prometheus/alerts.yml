@@ -21,6 +21,18 @@ groups:
         labels: {level: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer."
+      - alert: DM_proxy_not_forwarding
+        expr: up{job="dm_proxy"} == 0 or dm_proxy_state{state=~"waiting|holding|held"} == 1
+        for: 1m
+        labels: {level: emergency}
+        annotations:
+          summary: "dm-proxy {{ $labels.instance }} is down, or keeps the application waiting. See `list-member --proxy` and `cutover --status`."
+      - alert: DM_proxy_detached
+        expr: dm_proxy_attached == 0 or dm_proxy_state{state="contradicted"} == 1
+        for: 5m
+        labels: {level: critical}
+        annotations:
+          summary: "dm-proxy {{ $labels.instance }} does not follow the leader, so no cutover is possible. See its log before you restart it."
       - alert: DM_master_disk_low
         expr: dm_raft_disk_low == 1
         for: 1m

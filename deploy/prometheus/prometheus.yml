@@ -10,3 +10,7 @@ scrape_configs:
   - job_name: dm_worker
     static_configs:
       - targets: ["worker1:8262", "worker2:8262"]
+  - job_name: dm_proxy
+    static_configs:
+      # The --status-addr of each dm-proxy, such as "app1:8273".
+      - targets: []

@@ -11,4 +11,4 @@ tar -C "$stage/src/target/release" -xf "$dist"/dm-*.tar.gz --strip-components=2 
 
 # A named context replaces the Dockerfile's stage of that name.
 docker build --build-context build="$stage" --file deploy/docker/Dockerfile --tag dm:release .
-for program in dm-master dm-worker dmctl; do docker run --rm --network none dm:release $program -V; done
+for program in dm-master dm-worker dm-proxy dmctl; do docker run --rm --network none dm:release $program -V; done

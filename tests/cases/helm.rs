@@ -13,6 +13,7 @@ mod pod;
 mod shell;
 
 use anyhow::Result;
+use dm_tests::process::binary;
 
 use crate::shell::Shell;
 
@@ -25,9 +26,23 @@ fn a_password_secret_can_be_combined_with_other_password_directories() -> Result
 }
 
 #[test]
+fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
+    let (shell, render) = (Shell::new()?, "helm template \"$CHART\" -f \"$CASE/values.yaml\"");
+    assert!(!shell.run(render)?.contains("dm-proxy"));
+    let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b";
+    let rendered = shell.run(&format!("{render} --set {values} --show-only templates/proxy.yaml"))?;
+    let help = shell.run(&format!("'{}' --help", binary("dm-proxy")?.display()))?;
+    assert!(rendered.contains("- --task=shop\n") && rendered.contains("dm-worker-tls"), "{rendered}");
+    for (flag, _) in rendered.lines().filter_map(|line| line.trim().strip_prefix("- --")?.split_once('=')) {
+        assert!(help.contains(&format!("--{flag} <")), "{flag}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
     let shell = Shell::new()?;
-    for values in ["--set image.repository=dm", "-f \"$CASE/values.yaml\""] {
+    for values in ["--set image.repository=dm,proxy.task=shop", "-f \"$CASE/values.yaml\""] {
         shell.run(&format!("helm lint --strict \"$CHART\" {values}"))?;
     }
     for (value, message) in [

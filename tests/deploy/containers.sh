@@ -9,7 +9,7 @@ apt-get() { [ "$1" = update ] || command apt-get --simulate -qq "$@"; }
 cargo() {
   grep -q -- "target-package cargo $*\$" Makefile
   mkdir -p target/release
-  cp /programs/{dm-master,dm-worker,dmctl} target/release
+  cp /programs/{dm-master,dm-worker,dm-proxy,dmctl} target/release
 }
 while read -r -u 3 instruction rest; do
   case "$instruction $rest" in
@@ -23,6 +23,7 @@ while read -r -u 3 instruction rest; do
     *) echo "unknown instruction: $instruction" >&2; exit 1 ;;
   esac
 done 3<$files/Dockerfile
+runuser -u "$user" -- /usr/bin/dm-proxy -V >/dev/null
 
 # Each service gets an address of its own.
 sed -n '/^services:/,/^volumes:/s/^  \([a-z0-9]*\):$/\1/p' $files/compose.yaml | awk '{ print "127.0.1." NR, $0 }' >/etc/hosts

@@ -10,7 +10,7 @@ mkdir -p /run/systemd/system
 dpkg --no-triggers -i 1/*.deb
 [ ! -e /run/dm-master.pid ]
 [ -s /usr/share/man/man1/dmctl.1.gz ]
-systemd-analyze verify --recursive-errors=no /lib/systemd/system/dm-{master,worker}.service
+systemd-analyze verify --recursive-errors=no /lib/systemd/system/dm-{master,worker,proxy}.service
 echo 'name = "edited"' >>/etc/dm/dm-worker.toml
 systemctl start dm-master
 systemctl start dm-worker
@@ -33,8 +33,12 @@ eventually says edited list-member
 says '"result": true' operate-source create source.yaml
 says '"result": true' start-task task.yaml
 eventually says '"synced": true' query-status app
+[ "$(stat -c %a /etc/dm/dm-proxy.env)" = 600 ]
+echo DM_TASK=app >>/etc/dm/dm-proxy.env
+systemctl start dm-proxy
+eventually says forwarding list-member --proxy
 
-(n=0; until [ -e enough ]; do sql 3306 "INSERT INTO app.t VALUES ($((++n)))"; sleep 0.05; done) &
+(n=0; until [ -e enough ]; do sql 6033 "INSERT INTO app.t VALUES ($((++n)))"; sleep 0.05; done) &
 writer=$!
 cp /run/dm-*.pid .
 dpkg --no-triggers -i 2/*.deb
@@ -44,6 +48,11 @@ sql 3306 'INSERT INTO app.t VALUES (-1)'
 eventually is_equal
 says edited operate-source show
 echo "$(sql 4000 'SELECT COUNT(*) FROM app.t') rows are equal after the upgrade"
+
+cmp dm-proxy.pid /run/dm-proxy.pid
+eventually says forwarding list-member --proxy
+dpkg --no-triggers --purge dm-proxy
+eventually says '"proxies": []' list-member --proxy
 
 for name in dm-master dm-worker; do
   [ "$(cat $name.pid)" != "$(cat /run/$name.pid)" ]

@@ -77,6 +77,30 @@ worker:
   extraVolumeMounts: []
   initContainers: []
 
+# See docs/operations/dm-proxy.md. Proxies use the workers' certificate and token.
+proxy:
+  # An existing task. Without one there are no proxies.
+  task: ""
+  replicas: 2
+  antiAffinity: preferred
+  topologyKey: kubernetes.io/hostname
+  # Its key `passwords` becomes --password-file.
+  accountsSecret: ""
+  # The certificate for the application, with the keys tls.crt and tls.key. Default: a self-signed one.
+  listenTlsSecret: ""
+  extraArgs: []
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+  podAnnotations: {}
+  podLabels: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  initContainers: []
+
 # DM never calls the Kubernetes API. The account exists for cloud identities.
 serviceAccount:
   annotations: {}

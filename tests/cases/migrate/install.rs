@@ -12,7 +12,7 @@ const SCRIPT: &str = r#"
     PATH=$PWD/prefix/bin:$PATH:/usr/sbin
     mount -t tmpfs empty "${DM_CACHE:-$HOME/.cache/dm}"
     ip link set lo up
-    for program in dmctl dm-master dm-worker; do $program --version; done
+    for program in dmctl dm-master dm-worker dm-proxy; do $program --version; done
     dmctl list-member 2>&1 | grep 'no dm-master answers at 127.0.0.1:8261'
     dm-master >master.log 2>&1 &
     dm-worker >worker.log 2>&1 &
@@ -33,6 +33,6 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
     let output = timeout(LIMIT, run).await??;
     let commit = option_env!("DM_GIT_COMMIT").filter(|commit| !commit.is_empty()).unwrap_or("unknown");
     let n_versions = String::from_utf8_lossy(&output.stdout).matches(&format!("Git Commit Hash: {commit}\n")).count();
-    ensure!(output.status.success() && n_versions == 3, "{output:?}");
+    ensure!(output.status.success() && n_versions == 4, "{output:?}");
     Ok(())
 }

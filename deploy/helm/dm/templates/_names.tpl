@@ -23,7 +23,7 @@ Scaling must not change this list, or the new pods could found a second cluster.
 {{ include "dm.founders" (dict "root" . "format" "%s.%s:8261") }}
 {{- end }}
 
-{{/* These two take `.root`, and optionally `.role`: master or worker. */}}
+{{/* These two take `.root`, and optionally `.role`: master, worker or proxy. */}}
 {{- define "dm.selector" -}}
 app.kubernetes.io/name: dm
 app.kubernetes.io/instance: {{ .root.Release.Name | quote }}

@@ -1,16 +1,17 @@
-{{/* The pod template of `.role`. `.own` has the role's args, env, ports and volumes. */}}
+{{/* The pod template of `.role`. `.own` has the role's args, env, ports, volumes and lifecycle, and overrides of its Secrets. */}}
 {{- define "dm.pod" -}}
 {{- $all := .root.Values }}
 {{- $values := get $all .role }}
 {{- $secrets := dict
   "config" (printf "%s-%s-config" (include "dm.name" .root) .role)
   "tls" (get $all.tls (printf "%sSecret" .role))
-  "passwords" $all.passwordSecret -}}
+  "passwords" $all.passwordSecret }}
+{{- range $name, $secret := .own.secrets }}{{ $_ := set $secrets $name $secret }}{{ end -}}
 metadata:
   labels:
     {{- merge (include "dm.labels" . | fromYaml) $values.podLabels | toYaml | nindent 4 }}
   annotations:
-    {{- merge (dict "checksum/config" (sha256sum $values.config)) $values.podAnnotations | toYaml | nindent 4 }}
+    {{- merge (dict "checksum/config" ($values.config | default "" | sha256sum)) $values.podAnnotations | toYaml | nindent 4 }}
 spec:
   serviceAccountName: {{ include "dm.name" .root }}
   automountServiceAccountToken: false
@@ -41,7 +42,9 @@ spec:
       imagePullPolicy: {{ $all.image.pullPolicy }}
       command: [dm-{{ .role }}]
       args:
+        {{- if $secrets.config }}
         - --config=/etc/dm/config/dm-{{ .role }}.toml
+        {{- end }}
         - --name=$(POD_NAME)
         {{- toYaml .own.args | nindent 8 }}
         {{- if $secrets.tls }}
@@ -65,6 +68,10 @@ spec:
         {{- end }}
       ports:
         {{- toYaml .own.ports | nindent 8 }}
+      {{- with .own.lifecycle }}
+      lifecycle:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       startupProbe:
         httpGet: {path: /healthz, port: status}
         periodSeconds: 2

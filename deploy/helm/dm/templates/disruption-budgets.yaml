@@ -1,4 +1,4 @@
-{{- range list "master" "worker" }}
+{{- range list "master" "worker" (and .Values.proxy.task "proxy") | compact }}
 {{- $this := dict "root" $ "role" . }}
 ---
 apiVersion: policy/v1

@@ -1,4 +1,6 @@
-{{- range $role, $port := dict "master" 8271 "worker" 8272 }}
+{{- $ports := dict "master" 8271 "worker" 8272 }}
+{{- if .Values.proxy.task }}{{ $_ := set $ports "proxy" 8273 }}{{ end }}
+{{- range $role, $port := $ports }}
 {{- $this := dict "root" $ "role" $role "suffix" "pods" }}
 ---
 apiVersion: v1

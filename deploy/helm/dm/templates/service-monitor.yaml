@@ -7,7 +7,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The alerts and dashboards expect the jobs dm_master and dm_worker.
+  # The alerts and dashboards expect the jobs dm_master, dm_worker and dm_proxy.
   jobLabel: dm/job
   selector:
     matchLabels:
