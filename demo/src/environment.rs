@@ -14,6 +14,7 @@ use dm_tests::{
     binlog_text::{self, ProofResult, Tail},
     cluster::{self, Cluster, Dmctl},
     process,
+    proxy::Proxy,
 };
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -32,6 +33,7 @@ pub struct Environment {
     sources: Vec<Server>,
     target: Option<Server>,
     cluster: Option<Cluster>,
+    pub(crate) proxy: Option<Proxy>,
 }
 
 /// What query-status says about one subtask.
@@ -70,7 +72,13 @@ impl Environment {
             }
         };
         let (first, second, target) = tokio::try_join!(start(11, "256M"), start(12, "256M"), target)?;
-        Ok(Self { folder: Some(folder), sources: vec![first, second], target: Some(target), cluster: None })
+        Ok(Self {
+            folder: Some(folder),
+            sources: vec![first, second],
+            target: Some(target),
+            cluster: None,
+            proxy: None,
+        })
     }
 
     pub fn folder(&self) -> &Path {
@@ -137,6 +145,11 @@ impl Environment {
         Ok(())
     }
 
+    pub(crate) async fn start_proxy(&mut self, task: &str) -> Result<&Proxy> {
+        let proxy = Proxy::start(self.cluster()?, task, "proxy1", &[]).await?;
+        Ok(self.proxy.insert(proxy))
+    }
+
     /// The address of each master's web console, on indented lines.
     ///
     /// # Errors
@@ -146,7 +159,7 @@ impl Environment {
         Ok(addrs.iter().map(|addr| format!("  http://{addr}/dashboard/")).collect::<Vec<_>>().join("\n"))
     }
 
-    fn write_config(&self, name: &str, text: &str, server: &Server) -> Result<String> {
+    pub(crate) fn write_config(&self, name: &str, text: &str, server: &Server) -> Result<String> {
         let file = self.folder().join(name);
         fs::write(&file, filled(text, server)).with_context(|| format!("write {name}"))?;
         Ok(file.display().to_string())
@@ -260,6 +273,12 @@ impl Environment {
             pids.extend(server.pid().map(|pid| pid.to_string()));
             folders.push(server.dir().display().to_string());
         }
+        if let Some(Proxy { port, process, .. }) = &self.proxy {
+            text.push_str(&format!(
+                "\nConnect through dm-proxy:\n  mariadb -h127.0.0.1 -P{port} -uapp -papp tickets\n"
+            ));
+            pids.push(process.pid().to_string());
+        }
         text.push_str(&format!(
             "\nStop and remove everything:\n  kill -9 {}; rm -rf {}\n",
             pids.join(" "),
@@ -269,7 +288,7 @@ impl Environment {
             let _kept = folder.keep();
         }
         // Their destructors would end the processes.
-        std::mem::forget(self.cluster.take());
+        std::mem::forget((self.cluster.take(), self.proxy.take()));
         self.sources.drain(..).for_each(std::mem::forget);
         std::mem::forget(self.target.take());
         Ok(text)

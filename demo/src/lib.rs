@@ -1,5 +1,6 @@
 //! The demo: three masters and two workers merge sharded MariaDB tables while an application writes to them. Three DDLs
-//! are rolled over the shards, the leader and a worker are killed, and at the end every row is compared.
+//! are rolled over the shards, the leader and a worker are killed, and every row is compared. At the end, a cutover moves
+//! a second application through dm-proxy while it writes.
 //!
 //! This file is the script; its output is for people who have never seen DM. If a step does not finish in time, the
 //! demo fails and keeps its logs.
@@ -7,6 +8,7 @@
 pub mod appliers;
 pub mod console;
 pub mod copy;
+mod cutover;
 pub mod environment;
 pub mod faults;
 pub mod markers;
@@ -14,6 +16,7 @@ pub mod monitoring;
 pub mod report;
 pub mod rollout;
 pub mod shop;
+pub mod tickets;
 pub mod validation;
 pub mod writer;
 
@@ -76,14 +79,17 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
     let found = validation::run(env).await?;
     console.line(format!("Compared {} rows, column by column.", HumanCount(found.n_rows)));
 
+    let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };
+    let moved = cutover::run(env, console).await?;
+
     if let Some(prometheus) = prometheus {
         console.step("Run the queries of all dashboards and alerts in Prometheus");
+        prometheus.watch(env.proxy.as_ref().context("find dm-proxy")?)?;
         // The relay alerts have data only while a source has a relay log.
         env.dmctl()?.ok(&["start-relay", "-s", "source-1"]).await?;
         console.line(format!("All {} queries have data.", prometheus.check().await?));
     }
-    let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };
-    Ok(Report { written, outages, found, proof })
+    Ok(Report { written, outages, found, proof, moved })
 }
 
 async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> Result<()> {

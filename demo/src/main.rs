@@ -1,4 +1,4 @@
-//! `dm-demo`: see `dm_demo`. Exits with 0 only if sources and target are equal at the end.
+//! `dm-demo`: see `dm_demo`. Exits with 0 only if sources and target are equal, and the cutover causes no error.
 
 use std::{process::ExitCode, time::Instant};
 
@@ -9,7 +9,7 @@ use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Merges two sharded MariaDB sources into one target with a cluster of three masters and two workers, while writers
-/// write and faults happen, and compares every row at the end.
+/// write and faults happen, and compares every row. Then moves a second application through dm-proxy.
 #[derive(Debug, Parser)]
 #[command(name = "dm-demo", args_override_self = true)]
 struct Flags {
@@ -60,6 +60,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
         bail!("--proof reads the target's binlog, and TiDB writes none");
     }
     println!("This demo migrates a live, sharded database, crashes DM twice on the way, and checks the result.");
+    println!("Then it moves a running application to the new server, and counts the errors that it gets.");
     if cfg!(debug_assertions) {
         println!("Its programs are unoptimised, to keep the build short. `make bench` measures the real speed.");
     }

@@ -12,8 +12,10 @@ use dm_tests::{
     cluster::Cluster,
     http,
     process::{Process, free_port},
+    proxy::Proxy,
     wait,
 };
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 const CONFIG: &str = include_str!("../../deploy/prometheus/prometheus.yml");
@@ -54,6 +56,14 @@ impl Prometheus {
             wait::until("the first scrape", LIMIT, || async { Ok(prometheus.has_data("up").await?.then_some(())) });
         scraped.await.with_context(|| prometheus.process.log_tail(10))?;
         Ok(prometheus)
+    }
+
+    /// Adds a proxy to the scraped processes.
+    pub(crate) fn watch(&self, proxy: &Proxy) -> Result<()> {
+        let file = self.process.log.with_file_name("prometheus.yml");
+        let targets = format!("targets: [\"{}\"]", proxy.status_addr);
+        fs::write(&file, fs::read_to_string(&file)?.replace("targets: []", &targets))?;
+        self.process.signal(Signal::SIGHUP)
     }
 
     /// Returns the number of queries.

@@ -5,7 +5,12 @@ use std::{fmt, time::Duration};
 use dm_tests::binlog_text::ProofResult;
 use indicatif::HumanCount;
 
-use super::{faults::Outages, validation::Validation, writer::Counts};
+use super::{
+    faults::Outages,
+    tickets::{Experience, N_CLIENTS},
+    validation::Validation,
+    writer::Counts,
+};
 
 /// The outcome of a demo that ran to its end.
 #[derive(Debug, Default)]
@@ -16,10 +21,12 @@ pub struct Report {
     pub found: Validation,
     /// `None` without `--proof`.
     pub proof: Option<ProofResult>,
+    /// What the second application has noticed of its cutover.
+    pub moved: Experience,
 }
 
 impl Report {
-    /// Whether rows were compared, all were equal, and the proof, if any, holds.
+    /// Whether rows were compared, all were equal, the proof, if any, holds, and the cutover caused no error or loss.
     pub fn is_success(&self) -> bool {
         self.failure().is_none()
     }
@@ -33,6 +40,10 @@ impl Report {
             Some("there were no rows to compare")
         } else if self.proof.as_ref().is_some_and(|proof| !proof.is_proven()) {
             Some("the rows are equal, but the binlogs do not prove that every change was applied once")
+        } else if !self.moved.errors.is_empty() {
+            Some("the application got errors during its cutover")
+        } else if self.moved.sold != self.moved.stored {
+            Some("the tickets in the target are not those that the application has sold")
         } else {
             None
         }
@@ -41,7 +52,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { written, outages, found, proof } = self;
+        let Self { written, outages, found, proof, moved } = self;
         writeln!(f, "{}", found.text)?;
         let n_changed = HumanCount(written.n_rows);
         let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
@@ -54,8 +65,14 @@ impl fmt::Display for Report {
             Some(proof) => writeln!(f, "The binlogs show: {proof}")?,
             None => {}
         }
+        let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| HumanCount(tickets.len() as u64));
+        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server:")?;
+        writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
+        moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;
+        writeln!(f, "  Longest pause   {} ms", moved.longest_pause.as_millis())?;
+        writeln!(f, "  Transactions    {n_sold} committed, {n_stored} in the target")?;
         match self.failure() {
-            None => write!(f, "\nPASSED: the target has exactly the same rows as the sources."),
+            None => write!(f, "\nPASSED: every row has arrived, and the application saw no error."),
             Some(reason) => write!(f, "\nFAILED: {reason}."),
         }
     }
@@ -64,6 +81,17 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_or_another_ticket_fails_the_cutover() {
+        for moved in [
+            Experience { errors: vec!["connection closed".into()], ..Experience::default() },
+            Experience { sold: vec![(1, 0)], stored: vec![(2, 0)], ..Experience::default() },
+        ] {
+            let found = Validation { is_valid: true, n_rows: 5, ..Validation::default() };
+            assert!(!Report { found, moved, ..Report::default() }.is_success());
+        }
+    }
 
     #[test]
     fn only_an_equal_comparison_of_something_passes() {

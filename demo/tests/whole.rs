@@ -30,6 +30,7 @@ fn passes(args: &[&str]) -> String {
     for text in ["kill -9 master", "The new leader has the lock", "kill -9 worker", "VALID: No difference is open"] {
         assert!(said.contains(text), "{text}: {said}");
     }
+    assert!(said.contains("Errors it saw   0\n") && said.contains("Longest pause"), "{said}");
     assert!(said.lines().last().unwrap().starts_with("PASSED"), "{said}");
     said
 }

@@ -1,0 +1,65 @@
+//! The last step: a cutover through dm-proxy under writes. It moves [`tickets`], because the proxy does not rewrite
+//! statements, which the merged shards would need.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Version, process, wait};
+use tokio::{process::Command, time::timeout};
+
+use super::{
+    console::Console,
+    environment::Environment,
+    shop::SHOPS,
+    tickets::{self, Application, Experience, N_CLIENTS},
+};
+
+const TASK_YAML: &str = include_str!("../../deploy/demo/tickets.yaml");
+/// The `name` in tickets.yaml.
+const TASK: &str = "tickets";
+const LIMIT: Duration = Duration::from_secs(300);
+
+pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Experience> {
+    console.step("Move a running application to the target, through dm-proxy");
+    console.status("migrating a second database");
+    replicate(env).await?;
+    console.status("starting dm-proxy");
+    let application = Application::start(env.start_proxy(TASK).await?).await?;
+    console.line(format!(
+        "DM also replicates the database of a second application, which sells tickets.\n\
+         It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."
+    ));
+    console.status("dmctl cutover checks both servers, and moves the connections");
+    cut_over(env).await?;
+    console.line("`dmctl cutover tickets` has locked the application out of the source, and moved its connections.");
+    console.status("looking for every sold ticket in the target");
+    application.finish(env.target()).await
+}
+
+async fn replicate(env: &Environment) -> Result<()> {
+    tickets::install(env.source(&SHOPS[0])?, env.target()).await?;
+    let (dmctl, file) = (env.dmctl()?, env.write_config("tickets.yaml", TASK_YAML, env.target())?);
+    dmctl.ok(&["start-task", &file]).await.context("start the second task")?;
+    wait::until("the second task to replicate", LIMIT, || async {
+        let status = dmctl.ok(&["query-status", TASK]).await?;
+        ensure!(status["sources"][0]["subTaskStatus"][0]["sync"]["synced"] == true, "{status}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+/// The limits are for unoptimised programs on a busy machine. They do not lengthen the pause.
+async fn cut_over(env: &mut Environment) -> Result<()> {
+    let mut dmctl = Command::new(process::binary("dmctl")?);
+    dmctl.arg(format!("--master-addr={}", env.cluster()?.master_addrs().join(",")));
+    dmctl.args(["cutover", TASK, "--max-hold=10s", "--max-downtime=2m", "--timeout=4m"]);
+    if env.target().version() == Version::TIDB {
+        // TiDB has no binlog, and its default `sql_mode` is not MariaDB's.
+        dmctl.args(["--no-reverse", "--accept=settings"]);
+    }
+    let ended = dmctl.current_dir(env.folder()).kill_on_drop(true).output();
+    let output = timeout(LIMIT, ended).await.context("wait for the cutover")??;
+    let printed = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "the cutover has failed:\n{}", String::from_utf8_lossy(&printed));
+    Ok(())
+}
