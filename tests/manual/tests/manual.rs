@@ -104,6 +104,11 @@ fn tutorial_migrates_a_database() -> Result<()> {
 }
 
 #[test]
+fn tutorial_moves_a_running_application() -> Result<()> {
+    follow("live-cutover.md").map(drop)
+}
+
+#[test]
 fn tutorial_merges_shards() -> Result<()> {
     follow("merge-shards.md").map(drop)
 }
