@@ -112,6 +112,7 @@ impl Settings {
         found.extend(self.sql_mode(target));
         found.extend(self.connection_collation(target, usage));
         found.extend(self.server_collation(target, usage));
+        found.extend(self.init_connect(target));
         let equal = EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
         let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_way_back));
         // Some versions have both names of the isolation level.
@@ -162,6 +163,17 @@ impl Settings {
         (differs && !is_unused).then(|| Difference {
             text: format!("`{name}` is {other} instead of {own}"),
             assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
+        })
+    }
+
+    /// It can override every other setting. Only a plain SET is proposed, because a failure would refuse all logins.
+    fn init_connect(&self, target: &Self) -> Option<Difference> {
+        let [own, other] =
+            [self, target].map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
+        let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
+        (!own.eq_ignore_ascii_case(other)).then(|| Difference {
+            text: "`init_connect` differs from the source's".to_owned(),
+            assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", quote_text(own))),
         })
     }
 
@@ -320,6 +332,16 @@ mod tests {
             fixes_for(&source, &target, &Usage { is_way_back: true, ..Usage::default() }),
             "auto_increment_offset = 2"
         );
+    }
+
+    #[test]
+    fn init_connect_is_compared_and_only_a_set_is_proposed() {
+        let with =
+            |sql: &str| Settings { variables: [("init_connect".to_owned(), sql.to_owned())].into(), ..server("") };
+        assert_eq!(fixes(&with("SET NAMES utf8;"), &with("set names utf8")), "");
+        assert_eq!(fixes(&with("SET NAMES utf8"), &with("")), "init_connect = 'SET NAMES utf8'");
+        assert_eq!(fixes(&with("CALL audit.login"), &with("")), "-");
+        assert_eq!(fixes(&with(""), &with("SET autocommit = 0")), "-");
     }
 
     #[test]
