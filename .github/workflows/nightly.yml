@@ -51,5 +51,7 @@ jobs:
       - run: chmod +x "$TIDB_SERVER"
       # A re-run keeps its ID, so it cannot pass by drawing another seed.
       - run: .ci/nightly "$((GITHUB_RUN_ID % 1000000000))"
+      - run: make jepsen PROFILE=proxies SEED="$((GITHUB_RUN_ID % 1000000000))"
+        if: ${{ !cancelled() }}
       - run: make applications
         if: ${{ !cancelled() }}

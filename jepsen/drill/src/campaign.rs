@@ -73,10 +73,12 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
                 if is_hopeless(&ends) {
                     bail!("{MAX_BROKEN_OFF} runs in a row broke off");
                 }
-                ends.push(
-                    play_one(request, generate(*profile, number, seed, Setup { ground, ..*setup }), number, say)
-                        .await?,
-                );
+                let plan = generate(*profile, number, seed, Setup { ground, ..*setup });
+                if plan.has_proxies && plan.round_trips.is_empty() {
+                    say("this target has no way back, so a run with proxies is left out");
+                } else {
+                    ends.push(play_one(request, plan, number, say).await?);
+                }
             }
         }
         What::Replay { plan, times } => {
@@ -113,7 +115,8 @@ async fn play_one(request: &Request, plan: Plan, number: u64, say: &(dyn Fn(&str
         std::fs::remove_dir_all(&out).with_context(|| format!("empty {}", out.display()))?;
     }
     report::write_plan(&out, &plan)?;
-    say(&format!("{name}: {} faults; plan in {}", plan.steps.len(), out.join("plan.json").display()));
+    let n_faults = plan.steps.len() + plan.cutover_faults.len() + plan.round_trips.len();
+    say(&format!("{name}: {n_faults} faults; plan in {}", out.join("plan.json").display()));
     let network = if request.loopback { Network::loopback() } else { Network::open()? };
     let outcome = Box::pin(run::run(&plan, Options { network, out: &out, say })).await;
     report::write(&out, &outcome)?;

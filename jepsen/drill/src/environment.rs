@@ -39,6 +39,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// The last part of the address of source `k` is this number plus `k`.
 const FIRST_SOURCE_HOST: u8 = 200;
 const TARGET_HOST: u8 = 211;
+pub(crate) const TARGET_SERVER_ID: u32 = 13;
 
 #[derive(Debug)]
 pub struct Environment {
@@ -59,7 +60,8 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks replicate.
+    /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks replicate. A run
+    /// with proxies starts its only task later.
     ///
     /// # Errors
     /// Something does not start.
@@ -80,7 +82,7 @@ impl Environment {
             Server::start(Version::from(ServerKind::MariaDb), options)
         };
         let target = match plan.target {
-            Target::MariaDb => start(13, Ipv4Addr::new(127, 0, 0, 2)),
+            Target::MariaDb => start(TARGET_SERVER_ID, Ipv4Addr::new(127, 0, 0, 2)),
             Target::TiDb => Server::start(Version::TIDB, ServerOptions::default()),
         };
         let (first, second, target) = tokio::try_join!(start(11, hosts[0]), start(12, hosts[1]), target)?;
@@ -131,6 +133,9 @@ impl Environment {
         for k in 1..=N_SOURCES {
             let file = self.write(&format!("source-{k}.yaml"), &self.source_yaml(k)?)?;
             self.insist(&["operate-source", "create", &file], Some("exists already")).await?;
+        }
+        if plan.has_proxies {
+            return Ok(());
         }
         for (task, mode) in data::TASKS {
             self.start_task(mode, &self.task_yaml(task, mode)).await?;
@@ -340,7 +345,8 @@ impl Environment {
         for (name, text) in logs {
             fs::write(folder.join(format!("{name}.log")), text).with_context(|| format!("keep the log of {name}"))?;
         }
-        for name in ["optimistic.yaml", "pessimistic.yaml", "source-1.yaml", "source-2.yaml"] {
+        let files = ["optimistic.yaml", "pessimistic.yaml", "shop.yaml", "source-1.yaml", "source-2.yaml"];
+        for name in files.into_iter().filter(|name| self.folder.path().join(name).exists()) {
             fs::copy(self.folder.path().join(name), folder.join(name)).with_context(|| format!("keep {name}"))?;
         }
         for (name, server) in

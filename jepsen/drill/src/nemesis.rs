@@ -19,6 +19,7 @@ use fastrand::Rng;
 use super::{
     environment::Environment,
     history::Effect,
+    nodes::PROXIES,
     plan::{Fault, Role},
 };
 
@@ -134,5 +135,6 @@ async fn resolve(env: &Environment, role: Role) -> Result<Vec<String>> {
         Role::FirstOwner => vec![env.owner(1, WHO_LIMIT).await?],
         Role::SecondOwner => vec![env.owner(2, WHO_LIMIT).await?],
         Role::AllWorkers => env.nodes().worker_names(),
+        Role::FirstProxy => vec![PROXIES[0].to_owned()],
     })
 }

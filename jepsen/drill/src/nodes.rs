@@ -1,4 +1,4 @@
-//! The masters and workers of a run: starts them in their namespaces, kills, pauses and restarts them.
+//! The masters, workers and proxies of a run: starts them in their namespaces, kills, pauses and restarts them.
 //!
 //! Dropping the value ends the processes. No function waits for the cluster, so one lock for the whole value is enough.
 //! The names stay the same when processes are replaced.
@@ -15,11 +15,15 @@ use anyhow::{Context, Result};
 use dm_tests::{cluster::Dmctl, process::Process};
 use nix::sys::signal::Signal;
 
-use super::{check::votes::EMPTY_DISK, clock::Clocks, net::Network, plan::Plan};
+use super::{check::votes::EMPTY_DISK, clock::Clocks, data::shop, net::Network, plan::Plan};
 
 pub const API_PORT: u16 = 8261;
 pub const PEER_PORT: u16 = 8291;
+/// Also that of a proxy's metrics.
 pub const WORKER_PORT: u16 = 8262;
+pub const PROXY_PORT: u16 = 6033;
+/// The proxies of the shop. Faults hit only the first.
+pub const PROXIES: [&str; 2] = ["proxy1", "proxy2"];
 /// In the folder of the nodes, which is their working directory.
 const MASTER_CONFIG: &str = "master.toml";
 
@@ -46,6 +50,7 @@ pub struct Nodes {
     folder: PathBuf,
     clocks: Option<Clocks>,
     workers: BTreeMap<String, Option<Process>>,
+    proxies: BTreeMap<String, Process>,
     keepalive_ttl_s: u64,
     masters: BTreeMap<String, Master>,
     /// This must be the last field: namespaces can only be removed when their processes have ended.
@@ -74,7 +79,8 @@ impl Nodes {
             network.add_node(&name)?;
             workers.insert(name, None);
         }
-        let mut nodes = Self { folder: folder.to_owned(), clocks, workers, keepalive_ttl_s, masters, network };
+        let proxies = BTreeMap::new();
+        let mut nodes = Self { folder: folder.to_owned(), clocks, workers, proxies, keepalive_ttl_s, masters, network };
         for name in nodes.master_names().into_iter().chain(nodes.worker_names()) {
             nodes.start_node(&name)?;
         }
@@ -127,20 +133,41 @@ impl Nodes {
     /// # Errors
     /// There is no such node.
     pub fn api(&self, name: &str) -> Result<SocketAddrV4> {
-        let port = if self.workers.contains_key(name) { WORKER_PORT } else { API_PORT };
+        let port = if self.workers.contains_key(name) || PROXIES.contains(&name) { WORKER_PORT } else { API_PORT };
         Ok(SocketAddrV4::new(self.network.address(name)?, port))
     }
 
-    /// Starts a master or a worker, or starts it again.
+    /// Starts a node, or starts it again.
     ///
     /// # Errors
     /// It cannot be started.
     pub fn start_node(&mut self, name: &str) -> Result<()> {
-        if self.workers.contains_key(name) { self.start_worker(name) } else { self.start_master(name) }
+        if PROXIES.contains(&name) {
+            self.start_proxy(name)
+        } else if self.workers.contains_key(name) {
+            self.start_worker(name)
+        } else {
+            self.start_master(name)
+        }
     }
 
     fn env(&self, name: &str) -> Result<Vec<(String, String)>> {
         self.clocks.as_ref().map_or(Ok(Vec::new()), |clocks| clocks.env(name))
+    }
+
+    fn start_proxy(&mut self, name: &str) -> Result<()> {
+        let address = self.network.add_node(name)?;
+        let args = [
+            format!("--name={name}"),
+            format!("--task={}", shop::TASKS[0]),
+            format!("--listen={address}:{PROXY_PORT}"),
+            format!("--status-addr={address}:{WORKER_PORT}"),
+            format!("--master-addr={}", self.api_addrs().join(",")),
+        ];
+        let (wrapper, env) = (self.network.wrapper(name), self.env(name)?);
+        let process = Process::start_under(&self.folder, name, &wrapper, "dm-proxy", &args, &env)?;
+        self.proxies.insert(name.to_owned(), process);
+        Ok(())
     }
 
     fn start_worker(&mut self, name: &str) -> Result<()> {
@@ -226,7 +253,7 @@ impl Nodes {
             Some(process) => process.as_mut(),
             None => self.masters.get_mut(name).and_then(|master| master.process.as_mut()),
         };
-        process.with_context(|| format!("find the process of {name}"))
+        process.or(self.proxies.get_mut(name)).with_context(|| format!("find the process of {name}"))
     }
 
     /// Sends SIGKILL and returns the process id.

@@ -51,6 +51,9 @@ pub struct Plan {
     /// At the end, each of these hits a cutover of the task that moves to the target and back.
     #[serde(default)]
     pub round_trips: Vec<Strike>,
+    /// Whether clients also write through two proxies. Such a run consists of its round trips.
+    #[serde(default)]
+    pub has_proxies: bool,
     /// The duration of a soak. No master or worker is restarted in its second half, where memory is checked.
     #[serde(default)]
     pub soak_ms: Option<u64>,
@@ -132,6 +135,8 @@ pub struct Strike {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Moment {
+    /// The first proxy has reported its hold, and the second waits for a transaction.
+    Holding,
     /// Writes are blocked, the task is paused, and CREATE TRIGGER is under way in the target.
     BeforeCommit,
     /// The application writes to the target, and the reverse task does not exist yet.
@@ -141,10 +146,11 @@ pub enum Moment {
 impl fmt::Display for Strike {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let moment = match self.moment {
-            Moment::BeforeCommit => "before",
-            Moment::AfterCommit => "after",
+            Moment::Holding => "during the hold",
+            Moment::BeforeCommit => "before the commit point",
+            Moment::AfterCommit => "after the commit point",
         };
-        write!(f, "{} {moment} the commit point", self.fault)
+        write!(f, "{} {moment}", self.fault)
     }
 }
 
@@ -177,6 +183,7 @@ pub enum Role {
     /// The worker that has the second source.
     SecondOwner,
     AllWorkers,
+    FirstProxy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,6 +213,10 @@ pub enum Cut {
     OwnerFromTarget,
     /// The worker of the first source is cut off from its source.
     OwnerFromSource,
+    /// All workers are cut off from all masters.
+    WorkersFromMasters,
+    /// The first proxy is cut off from all masters, and still reaches its clients and both servers.
+    ProxyFromMasters,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,6 +310,7 @@ impl Role {
             Self::FirstOwner => "the worker of source-1",
             Self::SecondOwner => "the worker of source-2",
             Self::AllWorkers => "all workers",
+            Self::FirstProxy => "a proxy",
         }
     }
 }
@@ -318,6 +330,8 @@ impl Cut {
             Self::OwnerMute => "one-way: no master hears the worker of source-1",
             Self::OwnerFromTarget => "worker of source-1 | target",
             Self::OwnerFromSource => "worker of source-1 | source-1",
+            Self::WorkersFromMasters => "workers | masters",
+            Self::ProxyFromMasters => "a proxy | masters",
         }
     }
 }

@@ -7,6 +7,7 @@
 mod cutover;
 mod damage;
 mod merged;
+mod proxies;
 mod round_trips;
 
 use std::{
@@ -81,13 +82,16 @@ pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
     outcome
 }
 
-/// The result of a run without any data.
 fn broken_off(plan: &Plan, error: &anyhow::Error) -> Outcome {
+    without_data(plan, vec![unknown(TO_ITS_END, error)])
+}
+
+fn without_data(plan: &Plan, findings: Vec<Finding>) -> Outcome {
     Outcome {
         plan: plan.clone(),
         seconds: 0.0,
         end_ms: 0,
-        findings: vec![unknown(TO_ITS_END, error)],
+        findings,
         happened: Vec::new(),
         series: Series::default(),
         history: Vec::new(),
@@ -95,6 +99,11 @@ fn broken_off(plan: &Plan, error: &anyhow::Error) -> Outcome {
 }
 
 async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
+    if plan.has_proxies {
+        let mut findings = round_trips::run(env, plan, say).await;
+        findings.extend(check_logs(env));
+        return Ok(without_data(plan, findings));
+    }
     let record = Record::new(env.begun(), plan.slowdown());
     // Samplers run until everything is replicated. Clients that write have a flag of their own, which stops them
     // earlier.
@@ -151,9 +160,7 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
     }
     findings.extend(plan.has_relay.then(|| relay::check(&seen.relay)));
     findings.push(control::check(&seen.masters, &seen.epochs));
-    let logs = env.nodes().logs();
-    findings.push(votes::check(logs.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
-    findings.push(log_scan::check(logs.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
+    findings.extend(check_logs(env));
     Ok(Outcome {
         plan: plan.clone(),
         seconds: 0.0,
@@ -163,6 +170,12 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
         series: series(&gauges, &seen, end_ms),
         history,
     })
+}
+
+fn check_logs(env: &Environment) -> [Finding; 2] {
+    let logs = env.nodes().logs();
+    let logs = logs.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+    [votes::check(logs.clone()), log_scan::check(logs)]
 }
 
 /// The result of the steps of a plan.

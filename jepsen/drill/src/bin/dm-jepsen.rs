@@ -93,6 +93,7 @@ struct Common {
 enum ProfileName {
     Smoke,
     Ci,
+    Proxies,
     Soak,
 }
 
@@ -101,6 +102,7 @@ impl From<ProfileName> for Profile {
         match name {
             ProfileName::Smoke => Self::Smoke,
             ProfileName::Ci => Self::Ci,
+            ProfileName::Proxies => Self::Proxies,
             ProfileName::Soak => Self::Soak,
         }
     }

@@ -3,8 +3,6 @@
 //! [`check_merged`] judges the cutovers of the task that merges shards. [`check_round_trips`] and [`check_writes`] judge
 //! those of the task that moves to the target and back.
 
-use std::collections::BTreeMap;
-
 use super::{Finding, append};
 use crate::{
     data::N_SOURCES,
@@ -17,6 +15,10 @@ pub const MERGED: &str = "14 cutover of shards: complete or undone";
 pub const ROUND_TRIPS: &str = "14 cutover and back: complete or undone";
 pub const WRITES: &str = "14 cutover and back: each write exactly once";
 pub const CONTROL: &str = "14 cutover and back: finds a lifted block";
+const UNNOTICED: &str = "14 cutover and back: no error through a proxy";
+
+/// Why a statement that has succeeded has inserted no row.
+pub const OTHER_SIDE: &str = "the proxy forwards to the other side";
 
 /// Over and back twice. The second time, both tasks are reverse tasks.
 pub const MIN_COMMITS: usize = 4;
@@ -116,31 +118,51 @@ pub fn check_round_trips(planned: &[Strike], moves: &[Move]) -> Finding {
 /// Every table must have each acknowledged write once, and no refused one. A writer tries both sides in turn, so the side
 /// that acknowledges changes exactly once for each commit, unless both are writable. The side is the `source` of a write.
 pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -> Finding {
-    let mut sides: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
-    for operation in history {
-        if let (Asked::Append { source, writer, .. }, Completion::Ok { .. }) = (&operation.asked, &operation.completion)
-        {
-            sides.entry(*writer).or_default().push(*source);
-        }
-    }
-    let mut violations = Vec::new();
-    for (writer, sides) in &sides {
-        let n_changes = sides.windows(2).filter(|pair| pair[0] != pair[1]).count();
-        if n_changes > n_commits {
-            violations.push(format!("{BOTH_WRITABLE}: writer {writer} changed sides {n_changes} times"));
-        }
-    }
+    let acknowledged = history.iter().filter_map(|it| match (&it.asked, &it.completion) {
+        (Asked::Append { source, .. }, Completion::Ok { .. }) => Some((*source, it)),
+        _ => None,
+    });
+    let acknowledged: Vec<_> = acknowledged.collect();
+    let (n_acknowledged, n_changes) = (acknowledged.len(), n_changes(acknowledged));
+    let mut violations =
+        Vec::from_iter((n_changes > n_commits).then(|| format!("{BOTH_WRITABLE}: the side changed {n_changes} times")));
     for (name, rows) in tables {
         let found = append::check(history, rows.iter().copied()).violations;
         violations.extend(found.into_iter().map(|violation| format!("{name}: {violation}")));
     }
-    let n_acknowledged = sides.values().map(Vec::len).sum();
     let looked_at = format!(
         "{n_acknowledged} of {} writes acknowledged, {n_commits} commits, {} tables",
         history.len(),
         tables.len()
     );
     Finding::new(WRITES, if tables.is_empty() { 0 } else { n_acknowledged }, looked_at, violations)
+}
+
+/// How often the side must have changed, beginning at the source: the longest chain of writes to alternating sides, by any
+/// clients, in which each write begins after the previous one has ended.
+fn n_changes(mut writes: Vec<(u64, &Operation)>) -> usize {
+    writes.sort_by_key(|(_, it)| it.completed);
+    let (mut n_changes, mut current, mut since) = (0, 0, 0);
+    for (side, write) in writes {
+        if side != current && write.invoked >= since {
+            (n_changes, current, since) = (n_changes + 1, side, write.completed);
+        }
+    }
+    n_changes
+}
+
+/// `client` writes through a proxy that no fault hits, so it must see no error and keep its connections.
+pub fn check_unnoticed(history: &[Operation], client: u64) -> Finding {
+    let own = || history.iter().filter(|it| matches!(it.asked, Asked::Append { writer, .. } if writer == client));
+    let errors = own().filter_map(|it| match &it.completion {
+        Completion::Fail { error } | Completion::Info { error } => {
+            (error != OTHER_SIDE).then(|| format!("at {} ms: {error}", it.completed / 1_000_000))
+        }
+        Completion::Ok { .. } | Completion::Differs { .. } => None,
+    });
+    let (n_seen, longest_ns) = (own().count(), own().map(|it| it.completed - it.invoked).max().unwrap_or_default());
+    let looked_at = format!("{n_seen} statements, the longest took {} ms", longest_ns / 1_000_000);
+    Finding::new(UNNOTICED, n_seen, looked_at, errors.collect())
 }
 
 /// The negative control. `found` is the result of [`check_writes`] after the test itself has lifted the write block.
@@ -220,7 +242,7 @@ mod tests {
 
     #[test]
     fn lost_and_doubled_writes_and_a_second_writable_side_are_found() {
-        let rows = [(0, 0, 1), (1, 0, 2), (0, 0, 3)];
+        let rows = [(0, 0, 1), (1, 1, 2), (0, 0, 3)];
         let write = |(source, writer, n)| Operation {
             process: 0,
             asked: Asked::Append { source, writer, n },
@@ -237,5 +259,11 @@ mod tests {
             assert!(!check_control(&broken).passed());
         }
         assert!(check_control(&check(1, &rows[1..])).passed());
+
+        let mut history = rows.map(write);
+        history[2].invoked = 1;
+        assert!(check_writes(&history, 1, &[("a".to_owned(), rows.into())]).passed(), "a late answer of the source");
+        history[1].completion = Completion::Info { error: "closed".to_owned() };
+        assert_eq!([0, 1].map(|it| check_unnoticed(&history, it).verdict), [CheckOutcome::Pass, CheckOutcome::Fail]);
     }
 }

@@ -17,8 +17,8 @@ pub const USER: &str = "shop";
 pub fn account() -> Vec<String> {
     vec![
         "SET sql_log_bin = 0".to_owned(),
-        format!("CREATE USER {USER}@'127.0.0.1'"),
-        format!("GRANT SELECT, INSERT ON shop.* TO {USER}@'127.0.0.1'"),
+        format!("CREATE USER {USER}"),
+        format!("GRANT SELECT, INSERT ON shop.* TO {USER}"),
         "SET sql_log_bin = 1".to_owned(),
     ]
 }
@@ -37,7 +37,7 @@ pub fn schema() -> Vec<String> {
 
 /// Lets the application write to a server behind DM's back.
 pub fn lift_block() -> Vec<String> {
-    vec!["SET GLOBAL read_only = OFF".to_owned(), format!("ALTER USER {USER}@'127.0.0.1' ACCOUNT UNLOCK")]
+    vec!["SET GLOBAL read_only = OFF".to_owned(), format!("ALTER USER {USER} ACCOUNT UNLOCK")]
 }
 
 pub fn task_yaml(host: Ipv4Addr, port: u16) -> String {

@@ -40,6 +40,7 @@ pub(super) struct Cut {
 struct Map {
     masters: Vec<(String, Ipv4Addr)>,
     workers: Vec<(String, Ipv4Addr)>,
+    proxy: Option<(String, Ipv4Addr)>,
     leader: String,
     owner: String,
     target: Ipv4Addr,
@@ -108,14 +109,13 @@ fn network(env: &Environment) -> crate::net::View {
 async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map> {
     use plan::Cut::{
         Bridge, FollowerFromMasters, LeaderDeaf, LeaderFromAll, LeaderFromMasters, LeaderMute, NoMajority, OwnerDeaf,
-        OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute,
+        OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute, ProxyFromMasters, WorkersFromMasters,
     };
     let leader = env.leader(WHO_LIMIT).await?;
     let owner = match cut {
         OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => env.owner(1, WHO_LIMIT).await?,
-        LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge | LeaderDeaf | LeaderMute => {
-            String::new()
-        }
+        LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge | LeaderDeaf | LeaderMute
+        | ProxyFromMasters | WorkersFromMasters => String::new(),
     };
     let nodes = env.nodes();
     let at = |name: &String| Ok((name.clone(), nodes.network().address(name)?));
@@ -123,7 +123,8 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map>
     let workers = nodes.worker_names().iter().map(at).collect::<Result<_>>()?;
     let bridge = random.choice(0..masters.len()).unwrap_or(0);
     let source = *env.sources_at.first().context("find a source")?.ip();
-    Ok(Map { masters, workers, leader, owner, target: *env.target_at.ip(), source, bridge })
+    let proxy = at(&nodes::PROXIES[0].to_owned()).ok();
+    Ok(Map { masters, workers, proxy, leader, owner, target: *env.target_at.ip(), source, bridge })
 }
 
 /// The directions to cut, and a text that names the processes.
@@ -178,6 +179,17 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
             let owner = map.workers.iter().find(|(name, _)| *name == map.owner).context("find the worker")?;
             map.masters.iter().for_each(|other| apart(&mut blocks, owner, other));
         }
+        plan::Cut::WorkersFromMasters => {
+            whom = "all workers".to_owned();
+            for worker in &map.workers {
+                map.masters.iter().for_each(|other| apart(&mut blocks, worker, other));
+            }
+        }
+        plan::Cut::ProxyFromMasters => {
+            let proxy = map.proxy.as_ref().context("find a proxy")?;
+            whom.clone_from(&proxy.0);
+            map.masters.iter().for_each(|other| apart(&mut blocks, proxy, other));
+        }
         plan::Cut::OwnerDeaf | plan::Cut::OwnerMute => {
             whom.clone_from(&map.owner);
             let side = if cut == plan::Cut::OwnerDeaf { Side::Deaf } else { Side::Mute };
@@ -204,6 +216,7 @@ mod tests {
         let map = Map {
             masters: vec![node("m1", 1), node("m2", 2), node("m3", 3)],
             workers: vec![node("w1", 4), node("w2", 5)],
+            proxy: Some(node("p1", 6)),
             leader: "m2".to_owned(),
             owner: "w1".to_owned(),
             target: Ipv4Addr::new(10, 0, 0, 211),
@@ -228,6 +241,7 @@ mod tests {
         assert_eq!(text(Cut::LeaderDeaf), "m2<1 m2<3");
         assert_eq!(text(Cut::LeaderMute), "m2>1 m2>3");
         assert_eq!(text(Cut::OwnerFromMasters), "m1<4 m2<4 m3<4 w1<1 w1<2 w1<3");
+        assert_eq!(text(Cut::ProxyFromMasters), "m1<6 m2<6 m3<6 p1<1 p1<2 p1<3");
         assert_eq!(text(Cut::OwnerDeaf), "w1<1 w1<2 w1<3");
         assert_eq!(text(Cut::OwnerMute), "w1>1 w1>2 w1>3");
         assert_eq!(text(Cut::OwnerFromTarget), "w1<211 w1>211");

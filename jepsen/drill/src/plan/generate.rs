@@ -60,7 +60,7 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         keepalive_ttl_s: KEEPALIVE_TTL_S,
         tx_per_second: match profile {
             Profile::Smoke => 20,
-            Profile::Ci => 60,
+            Profile::Ci | Profile::Proxies => 60,
             Profile::Soak => 4,
         },
         // The masters run at a higher priority, so on a slow machine their clients take CPU time from the workers.
@@ -70,12 +70,13 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         steps: if is_soak { soak(faults, setup.soak_ms, &mut random) } else { sequence(faults, is_short, &mut random) },
         target: setup.target,
         // Faults hit only the first source, so one profile has to read it directly.
-        has_relay: profile != Profile::Ci,
+        has_relay: is_short || is_soak,
         cutover_faults: profile.cutover_faults(n).into_iter().filter(is_possible).collect(),
         // TiDB has no binlog for a reverse task.
-        round_trips: (profile.round_trips(n).into_iter())
+        round_trips: (profile.round_trips(n, seed).into_iter())
             .filter(|strike| setup.target != Target::TiDb && is_possible(&strike.fault))
             .collect(),
+        has_proxies: profile.has_proxies(n),
         soak_ms: is_soak.then_some(setup.soak_ms),
     }
 }
@@ -153,7 +154,7 @@ fn group_of(fault: &Fault) -> Group {
     match fault {
         Fault::Kill { who } | Fault::Pause { who } | Fault::Clock { who, .. } => match who {
             Role::Leader | Role::Follower | Role::Minority | Role::AllMasters => Group::Masters,
-            Role::FirstOwner | Role::SecondOwner | Role::AllWorkers => Group::Workers,
+            Role::FirstOwner | Role::SecondOwner | Role::AllWorkers | Role::FirstProxy => Group::Workers,
         },
         Fault::Partition { cut } => match cut {
             super::Cut::LeaderFromMasters
@@ -167,7 +168,9 @@ fn group_of(fault: &Fault) -> Group {
             | super::Cut::OwnerDeaf
             | super::Cut::OwnerMute
             | super::Cut::OwnerFromTarget
-            | super::Cut::OwnerFromSource => Group::Workers,
+            | super::Cut::OwnerFromSource
+            | super::Cut::WorkersFromMasters
+            | super::Cut::ProxyFromMasters => Group::Workers,
         },
         Fault::TransferStorm { .. } | Fault::ReplaceMaster | Fault::GrowAndShrink => Group::Masters,
         Fault::LoseCommits { .. } | Fault::KillDatabase { .. } | Fault::PauseDatabase { .. } | Fault::KillSessions => {
@@ -186,7 +189,7 @@ mod tests {
             let plan = |n, seed| generate(profile, n, seed, Setup::default());
             assert_eq!(plan(0, 1), plan(0, 1));
             assert_ne!(plan(0, 1), plan(0, 2));
-            assert!(!plan(0, 1).steps.is_empty());
+            assert_eq!(plan(0, 1).steps.is_empty(), profile == Profile::Proxies);
         }
     }
 
@@ -213,6 +216,13 @@ mod tests {
         assert!(faults.iter().any(|fault| matches!(fault, Fault::ReplaceMaster)));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::KillDatabase { .. })));
         assert_eq!(faults.iter().filter(|fault| matches!(fault, Fault::Partition { .. })).count(), 12);
+    }
+
+    #[test]
+    fn the_ci_runs_with_proxies_have_nine_faults_at_three_moments() {
+        let plans = (0..Profile::Ci.n_runs()).map(|n| generate(Profile::Ci, n, n, Setup::default()));
+        let strikes = plans.filter(|it| it.has_proxies).flat_map(|it| it.round_trips).map(|it| it.to_string());
+        assert_eq!(strikes.collect::<std::collections::BTreeSet<_>>().len(), 27);
     }
 
     #[test]

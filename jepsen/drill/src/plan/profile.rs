@@ -12,17 +12,20 @@ pub enum Profile {
     Smoke,
     /// Every fault once, in a few runs.
     Ci,
+    /// Round trips through two proxies, as in the last three runs of [`Self::Ci`].
+    Proxies,
     /// One cluster under random faults, several at a time, until the time is over.
     Soak,
 }
 
 impl Profile {
-    pub const ALL: [Self; 3] = [Self::Smoke, Self::Ci, Self::Soak];
+    pub const ALL: [Self; 4] = [Self::Smoke, Self::Ci, Self::Proxies, Self::Soak];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Smoke => "smoke",
             Self::Ci => "ci",
+            Self::Proxies => "proxies",
             Self::Soak => "soak",
         }
     }
@@ -34,27 +37,37 @@ impl Profile {
     /// The number of runs.
     pub fn n_runs(self) -> u64 {
         match self {
-            Self::Smoke | Self::Soak => 1,
-            Self::Ci => 4,
+            Self::Smoke | Self::Proxies | Self::Soak => 1,
+            Self::Ci => 7,
         }
+    }
+
+    /// Whether run number `n` has proxies.
+    pub fn has_proxies(self, n: u64) -> bool {
+        self == Self::Proxies || (self == Self::Ci && n >= 4)
     }
 
     /// The faults that run number `n` must have. The seed does not change them.
     pub fn faults(self, n: u64) -> Vec<Fault> {
         match self {
             Self::Smoke => smoke(),
-            Self::Ci => match n % 4 {
+            Self::Ci => match n {
                 0 => elections(),
                 1 => owners(),
                 2 => members_and_clocks(),
-                _ => databases(),
+                3 => databases(),
+                _ => Vec::new(),
             },
+            Self::Proxies => Vec::new(),
             Self::Soak => everything(),
         }
     }
 
     /// The faults that hit the cutovers of the merged task in run number `n`.
     pub fn cutover_faults(self, n: u64) -> Vec<Fault> {
+        if self.has_proxies(n) {
+            return Vec::new();
+        }
         let all = [
             Fault::Kill { who: Role::AllWorkers },
             Fault::Kill { who: Role::AllMasters },
@@ -65,8 +78,11 @@ impl Profile {
     }
 
     /// The faults that hit the cutovers of the task with a way back in run number `n`.
-    pub fn round_trips(self, n: u64) -> Vec<Strike> {
+    pub fn round_trips(self, n: u64, seed: u64) -> Vec<Strike> {
         use Moment::{AfterCommit, BeforeCommit};
+        if self.has_proxies(n) {
+            return through_proxies(seed);
+        }
         let kill = |who| Fault::Kill { who };
         let kills = [
             (kill(Role::Leader), AfterCommit),
@@ -85,6 +101,22 @@ impl Profile {
         let others = others.flat_map(|(_, fault)| [(fault.clone(), BeforeCommit), (fault, AfterCommit)]);
         kills.into_iter().chain(others).map(|(fault, moment)| Strike { fault, moment }).collect()
     }
+}
+
+/// A Latin square: each victim is hit in each way and at each moment. Three consecutive seeds have all combinations.
+fn through_proxies(seed: u64) -> Vec<Strike> {
+    let mut moments = [Moment::Holding, Moment::BeforeCommit, Moment::AfterCommit];
+    moments.rotate_left((seed % 3) as usize);
+    let victims = [
+        (Role::FirstProxy, Cut::ProxyFromMasters),
+        (Role::Leader, Cut::LeaderFromMasters),
+        (Role::AllWorkers, Cut::WorkersFromMasters),
+    ];
+    let strikes = victims.into_iter().flat_map(|(who, cut)| {
+        moments.rotate_left(1);
+        [Fault::Kill { who }, Fault::Pause { who }, partition(cut)].into_iter().zip(moments)
+    });
+    strikes.map(|(fault, moment)| Strike { fault, moment }).collect()
 }
 
 fn partition(cut: Cut) -> Fault {

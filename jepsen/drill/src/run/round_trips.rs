@@ -2,6 +2,7 @@
 //!
 //! The outage is too short to be hit by chance. So an open transaction holds up the trigger's DDL until the fault has
 //! begun: its creation precedes the commit point, and its removal from the former source follows it.
+//! Likewise, an open transaction in the second proxy holds up the hold.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,9 +10,12 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::wait;
 use fastrand::Rng;
 use futures::future::join_all;
-use mysql_async::{Opts, prelude::Queryable};
+use mysql_async::{Conn, Opts, prelude::Queryable};
 
-use super::cutover::{HOLD, MAX_TRIES, end_of, start};
+use super::{
+    cutover::{HOLD, MAX_TRIES, end_of, start},
+    proxies,
+};
 use crate::{
     check::{
         Finding,
@@ -21,6 +25,7 @@ use crate::{
     environment::{Environment, connect},
     history::Effect,
     nemesis,
+    nodes::PROXIES,
     plan::{Fault, Moment, Plan, Role, Strike},
     play::RECOVERY_LIMIT,
     random,
@@ -55,7 +60,8 @@ async fn travel(
 ) -> Result<()> {
     let sides = [env.source_opts(1)?, env.target_opts()];
     set_up(env, &sides).await.context("start the shop's task")?;
-    let writers = clients::start(record, &sides);
+    let proxies = if plan.has_proxies { proxies::start(env).await? } else { Vec::new() };
+    let writers = clients::start(record, &sides, &proxies);
     let (mut random, mut moves) = (random::stream(plan.seed, "round trips"), Vec::<Move>::new());
     for strike in plan.round_trips.iter().map(Some).chain([None; MIN_COMMITS]) {
         for _ in 0..MAX_TRIES {
@@ -64,9 +70,13 @@ async fn travel(
                 break;
             }
             let from = cutover::n_commits(&moves) % 2;
+            if plan.has_proxies {
+                proxies::await_forwarding(env).await?;
+            }
             let (was_hit, end) = Box::pin(cut_over(env, &sides, from, strike, &mut random, say)).await?;
             say(&format!("cutover of {}, {}", shop::TASKS[from], cutover::describe(strike, was_hit, &end)));
-            let is_writable = await_write(record, if end == End::Committed { 1 - from } else { from }).await.is_ok();
+            let side = if end == End::Committed { 1 - from } else { from };
+            let is_writable = await_writes(record, side, writers.len()).await.is_ok();
             moves.push(Move { strike: strike.cloned(), was_hit, end, is_writable });
             if was_hit || strike.is_none() {
                 break;
@@ -78,6 +88,7 @@ async fn travel(
     findings.push(cutover::check_round_trips(&plan.round_trips, &moves));
 
     let (mut history, n_commits) = (record.operations(), cutover::n_commits(&moves));
+    findings.extend(plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)));
     let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
         Ok(cutover::check_writes(&history, n_commits, &tables(&sides).await?).passed().then_some(()))
     })
@@ -115,15 +126,21 @@ async fn cut_over(
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<(bool, End)> {
     await_replication(env, shop::TASKS[from]).await?;
-    let args = ["cutover", shop::TASKS[from], "--reverse", "--block=accounts", "--accounts", shop::USER];
+    let mut args = vec!["cutover", shop::TASKS[from], "--reverse", "--block=accounts", "--accounts", shop::USER];
     let Some(Strike { fault, moment }) = strike else { return Ok((false, end_of(&start(env, &args).await??, say))) };
-    let held = &sides[if *moment == Moment::BeforeCommit { 1 - from } else { from }];
+    let held = match moment {
+        Moment::Holding => {
+            // The transaction must not fail the checklist, nor the hold before a partition is in place.
+            args.extend(["--accept=proxies", "--max-hold=3s"]);
+            proxies::login(env, PROXIES[1])?
+        }
+        Moment::BeforeCommit => sides[1 - from].clone(),
+        Moment::AfterCommit => sides[from].clone(),
+    };
     let mut reader = connect(held.clone()).await?;
     reader.query_drop("BEGIN; SELECT 1 FROM shop.orders LIMIT 1").await?;
-    let (command, mut observer, mut was_hit) = (start(env, &args), connect(held.clone()).await?, false);
-    let waiting =
-        "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock' AND info LIKE '%TRIGGER%'";
-    while !command.is_finished() && observer.query_first::<u8, _>(waiting).await?.is_none() {
+    let (command, mut observer, mut was_hit) = (start(env, &args), connect(held).await?, false);
+    while !command.is_finished() && !has_come(env, *moment, &mut observer).await? {
         tokio::time::sleep(wait::PAUSE).await;
     }
     if !command.is_finished() {
@@ -137,6 +154,15 @@ async fn cut_over(
     Ok((was_hit, end_of(&command.await??, say)))
 }
 
+async fn has_come(env: &Environment, moment: Moment, observer: &mut Conn) -> Result<bool> {
+    let waiting =
+        "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock' AND info LIKE '%TRIGGER%'";
+    match moment {
+        Moment::Holding => proxies::is_first_held(env).await,
+        Moment::BeforeCommit | Moment::AfterCommit => Ok(observer.query_first::<u8, _>(waiting).await?.is_some()),
+    }
+}
+
 /// A cutover refuses a task whose worker has not returned from the last fault.
 async fn await_replication(env: &Environment, task: &str) -> Result<()> {
     wait::until_every(PACE, "a running task", RECOVERY_LIMIT, || async {
@@ -147,10 +173,10 @@ async fn await_replication(env: &Environment, task: &str) -> Result<()> {
     .await
 }
 
-async fn await_write(record: &Record, side: usize) -> Result<()> {
+async fn await_writes(record: &Record, side: usize, n_writers: usize) -> Result<()> {
     let since = record.now();
-    let is_written = || async { Ok(clients::has_written(record, side, since).then_some(())) };
-    wait::until("an acknowledged write", RECOVERY_LIMIT, is_written).await
+    let is_written = || async { Ok((clients::n_writing(record, side, since) == n_writers).then_some(())) };
+    wait::until("an acknowledged write of each client", RECOVERY_LIMIT, is_written).await
 }
 
 async fn tables(sides: &Sides) -> Result<Vec<Table>> {
