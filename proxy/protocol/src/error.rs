@@ -75,6 +75,8 @@ pub enum Untracked {
     Sequence,
     #[error("rand_seed1 or rand_seed2")]
     RandomSeed,
+    #[error("SET RESOURCE GROUP or SET SESSION AUTHORIZATION")]
+    Identity,
     #[error("a stored program whose state DM cannot follow, or whose definition DM may not read")]
     Program,
     #[error("a multi-byte character that ends like a backslash or a backtick")]

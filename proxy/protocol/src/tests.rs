@@ -69,6 +69,15 @@ fn kill_gets_the_servers_id() {
 }
 
 #[test]
+fn another_account_or_resource_group_pins_the_session() {
+    for command in [&b"\x03SET SESSION AUTHORIZATION guest"[..], b"\x03SET RESOURCE GROUP batch"] {
+        let mut session = session();
+        run(&mut session, command);
+        assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::Untracked(Untracked::Identity)));
+    }
+}
+
+#[test]
 fn a_file_is_no_command() {
     let mut session = session();
     send(&mut session, &frame(b"\x03LOAD DATA LOCAL INFILE 'f' INTO TABLE t", 0));

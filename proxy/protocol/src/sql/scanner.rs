@@ -347,6 +347,8 @@ impl Reader {
             "global" | "persist" | "persist_only" | "password" | "default" => {}
             "statement" | "transaction" => self.set_depth = None,
             "role" => self.add(Trace::Role),
+            // In a stored program, these are more likely columns or local variables.
+            "resource" | "authorization" if !self.is_program => self.add(Trace::Untracked(Untracked::Identity)),
             "rand_seed1" | "rand_seed2" => self.add(Trace::Untracked(Untracked::RandomSeed)),
             "names" | "character" | "char" | "charset" | "character_set_client" | "character_set_connection" => {
                 self.effects.changes_context = true
