@@ -52,7 +52,7 @@ echo "$(sql 4000 'SELECT COUNT(*) FROM app.t') rows are equal after the upgrade"
 cmp dm-proxy.pid /run/dm-proxy.pid
 eventually says forwarding list-member --proxy
 dpkg --no-triggers --purge dm-proxy
-eventually says '"proxies": []' list-member --proxy
+[[ $(dmctl list-member --proxy | tr -d ' \n') == *'"proxies":[]'* ]]
 
 for name in dm-master dm-worker; do
   [ "$(cat $name.pid)" != "$(cat /run/$name.pid)" ]
