@@ -4,18 +4,10 @@ import static java.lang.System.getenv;
 
 import com.zaxxer.hikari.HikariDataSource;
 import java.io.File;
-import java.nio.ByteBuffer;
-import javax.net.ssl.SSLContext;
 
 public class Jdbc {
     public static void main(String[] args) throws Exception {
         int client = Integer.parseInt(getenv("CLIENT"));
-        if (!getenv("TLS").isEmpty()) {
-            // On a loaded machine, loading the TLS classes takes longer than a login may.
-            var engine = SSLContext.getDefault().createSSLEngine();
-            engine.setUseClientMode(true);
-            engine.wrap(ByteBuffer.allocate(0), ByteBuffer.allocate(1 << 16));
-        }
         try (var pool = new HikariDataSource()) {
             pool.setJdbcUrl("jdbc:mysql://127.0.0.1:" + getenv("PORT") + "/shop?cachePrepStmts=true"
                 + "&useLocalSessionState=" + getenv("LOCAL_STATE")
@@ -29,6 +21,8 @@ public class Jdbc {
             // The pool replaces a connection whose ping is held for longer, which a loaded machine can cause.
             pool.setValidationTimeout(60_000);
             pool.setConnectionTimeout(90_000);
+            // There, the first TLS handshake of a JVM can also take longer than a login may.
+            pool.setInitializationFailTimeout(90_000);
             for (int n = 1; !new File("stop").exists(); n++) {
                 // Borrowing both connections fills the pool before the first round.
                 try (var spare = pool.getConnection();
