@@ -28,6 +28,29 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ses
     Ok(rows(server, "SHOW PROCESSLIST").await?.into_iter().filter_map(session).collect())
 }
 
+/// Whether the session runs a statement. Inside a trigger or routine, the process list may show the definer as its user.
+pub(crate) fn may_show_definer(session: &Session) -> bool {
+    session.is_client() && session.command != "Sleep"
+}
+
+/// Gives each of `doubtful` the user that it shows between two statements, if it gets there within [`PATIENCE`].
+pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut Session>) -> dm_mysql::Result<()> {
+    let start = Instant::now();
+    doubtful.retain(|it| may_show_definer(it));
+    while !doubtful.is_empty() && start.elapsed() < PATIENCE {
+        sleep(POLL).await;
+        let now = sessions(server).await?;
+        doubtful.retain_mut(|session| {
+            let Some(now) = now.iter().find(|it| it.id == session.id) else { return false };
+            if !may_show_definer(now) {
+                (session.user, session.host) = (now.user.clone(), now.host.clone());
+            }
+            may_show_definer(now)
+        });
+    }
+    Ok(())
+}
+
 /// Empty without PROCESS, which the survey reports.
 pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec<Transaction>> {
     let Some([_, _, status]) = rows_if_allowed(server, "SHOW ENGINE INNODB STATUS").await?.and_then(|mut it| it.pop())

@@ -135,7 +135,7 @@ impl Imposition<'_> {
             return Ok(Killed::new());
         }
         let (start, mut killed) = (Instant::now(), Killed::new());
-        let mut sessions = activity::sessions(server).await?;
+        let (mut sessions, mut is_first_look) = (activity::sessions(server).await?, true);
         loop {
             let transactions = activity::transactions(server).await?;
             let (mut doomed, mut remaining) = (Vec::new(), Vec::new());
@@ -149,8 +149,13 @@ impl Imposition<'_> {
                     remaining.push(session);
                 } else if session.command == "Connect" && start.elapsed() < LOGIN_LIMIT {
                     remaining.extend((session.is_logging_in() || self.must_end(session, None)).then_some(session));
+                } else if activity::may_show_definer(session) {
+                    // It may be the application's. If it stays unidentified, the verification finds it.
+                    let is_writing = transaction.is_some_and(|it| it.has_changes) && Instant::now() < grace_end;
+                    remaining.extend((is_first_look || is_writing).then_some(session));
                 }
             }
+            is_first_look = false;
             let Some(first) = remaining.first() else { return Ok(killed) };
             self.migration.say(format!("the end of {first} in source {}", self.source.id()));
             kill::connections(server, &doomed).await?;

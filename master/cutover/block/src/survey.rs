@@ -164,6 +164,9 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<Session
         it.uses(&census.footprint) && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
     };
     let mut sessions = activity::sessions(server).await?;
+    let is_application = |it: &Session| it.writers(census.logins()).iter().any(|it| it.class == Class::Application);
+    let doubtful = sessions.iter_mut().filter(|it| it.uses(&census.footprint) && !is_application(it)).collect();
+    activity::identify(server, doubtful).await?;
     if census.is_target {
         sessions.retain(|it| !is_own(it));
     } else if sessions.iter().any(is_own) {
