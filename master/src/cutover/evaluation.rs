@@ -1,6 +1,7 @@
 //! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
 
 use dm_checklist::Fingerprint;
+use dm_config::TaskConfig;
 use dm_cutover::rollback_plan::reverse_name;
 use dm_cutover_machine::{
     checklist::{Checklist, Item, Topic},
@@ -12,6 +13,7 @@ use dm_inventory::{Inventory, Migration, Result};
 use dm_model::{TaskName, error::Chain};
 use dm_proto::pb;
 use dm_state::{State, record::DesiredStage};
+use dm_statement_job::Throttles;
 
 use crate::{
     api::{self, StateView},
@@ -74,7 +76,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let own_locks: Vec<_> = own_locks.collect();
     let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks)).await?;
     let last = status.leading.statements.last(&migration.task);
-    let throttles = super::statements::throttles(&state, &migration.task);
+    let throttles = throttles(&state, &migration.task);
     let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
     let statements =
         dm_statement_job::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
@@ -124,4 +126,11 @@ fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);
     restrictions.filter(|it| !matches!(it, Restriction::DisabledEvent { is_migrated: true, .. })).cloned().collect()
+}
+
+pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {
+    let subtasks = state.subtasks_of_task(task);
+    subtasks
+        .filter_map(|it| Some((it.id.source.clone(), TaskConfig::parse(it.config.as_str()).ok()?.0.throttle)))
+        .collect()
 }

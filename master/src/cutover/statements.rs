@@ -2,16 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::TaskConfig;
 use dm_cutover_machine::{Options, Refusal};
 use dm_model::TaskName;
 use dm_proto::pb;
 use dm_runtime::clock;
-use dm_state::{Rejection, State};
-use dm_statement_job::{Detail, Job, Throttles, decode_log};
+use dm_state::Rejection;
+use dm_statement_job::{Detail, Job, decode_log};
 use tokio::sync::watch;
 
-use super::{evaluation::LocalStatus, requests::existing_task, run};
+use super::{
+    evaluation::{LocalStatus, throttles},
+    requests::existing_task,
+    run,
+};
 use crate::{
     api::{ApiError, StateView},
     context::Context,
@@ -76,11 +79,4 @@ pub(crate) fn get(
     let detail = if request.with_statements { Detail::Statements } else { Detail::Causes };
     let check = view.leading().and_then(|it| it.statements.last(&task)).map(|job| job.to_message(detail));
     Ok(pb::StatementCheckResponse { result: true, msg: view.note(), check })
-}
-
-pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {
-    let subtasks = state.subtasks_of_task(task);
-    subtasks
-        .filter_map(|it| Some((it.id.source.clone(), TaskConfig::parse(it.config.as_str()).ok()?.0.throttle)))
-        .collect()
 }

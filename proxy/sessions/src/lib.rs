@@ -15,6 +15,7 @@
 
 mod error;
 mod handle;
+mod options;
 mod pump;
 mod registry;
 mod report;
@@ -25,5 +26,6 @@ mod standby;
 mod ticket;
 
 pub use handle::{Handle, Held};
+pub use options::{Options, Recorder};
 pub use report::{Counters, Obstacle, Report};
-pub use service::{Options, Recorder, Service};
+pub use service::Service;

@@ -2,8 +2,6 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use dm_proxy_gate::Side;
-use dm_proxy_login::{Authenticator, Server};
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpListener, TcpStream},
@@ -14,7 +12,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
-use crate::{Handle, error::End, pump::Pump, registry::Shared, session::Session, socket::error_packet, ticket::Ticket};
+use crate::{
+    Handle, Options, error::End, pump::Pump, registry::Shared, session::Session, socket::error_packet, ticket::Ticket,
+};
 
 /// Connections that have not logged in yet. Further ones wait in the kernel's backlog.
 const MAX_LOGINS: usize = 4_096;
@@ -23,33 +23,10 @@ const ADMISSION_LIMIT: Duration = Duration::from_secs(30);
 /// The pause after `accept` has failed, which it keeps doing while no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
-pub struct Options {
-    pub source: Server,
-    pub target: Server,
-    pub authenticator: Authenticator,
-    /// Creates the recorder of each session.
-    pub recorder: Option<Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>>,
-}
-
-/// Observes the commands of one session.
-pub trait Recorder: Send {
-    /// Called after every response, before the next command is read. It must not block.
-    fn record(&mut self, session: &dm_proxy_protocol::Session);
-}
-
 /// Accepts clients. They wait until the first [`Handle::forward`].
 pub struct Service {
     listener: TcpListener,
     shared: Arc<Shared>,
-}
-
-impl Options {
-    pub(crate) fn server(&self, side: Side) -> &Server {
-        match side {
-            Side::Source => &self.source,
-            Side::Target => &self.target,
-        }
-    }
 }
 
 impl Service {

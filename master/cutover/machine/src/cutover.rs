@@ -6,7 +6,7 @@ use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Cause, Holds, Options, Step,
+    Cause, Options, Step,
     checklist::{Checklist, Finding},
     options::TrafficCommand,
     plan::{Plan, Program, Role},
@@ -56,6 +56,17 @@ pub struct CommitPoint {
     pub target: Option<Location>,
     /// TiDB's timestamp, at which TiCDC can start.
     pub target_timestamp: Option<u64>,
+}
+
+/// The attempts of [`Step::Hold`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holds {
+    /// The number of the last one, counted from 1.
+    pub attempt: u32,
+    /// When it began.
+    pub began_at: Option<UnixMillis>,
+    /// When it was given up.
+    pub released_at: Option<UnixMillis>,
 }
 
 /// Which side the application may write to.

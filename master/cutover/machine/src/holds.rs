@@ -2,23 +2,11 @@
 
 use dm_model::UnixMillis;
 use dm_proxy_gate::{Hold, Order};
-use serde::{Deserialize, Serialize};
 
-use crate::{Cutover, Step};
+use crate::{Cutover, Holds, Step};
 
 /// How much longer than `--max-downtime` a held command waits: enough for an election and the undo.
 const OUTCOME_MS: u64 = 15_000;
-
-/// The attempts of [`Step::Hold`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holds {
-    /// The number of the last one, counted from 1.
-    pub attempt: u32,
-    /// When it began.
-    pub began_at: Option<UnixMillis>,
-    /// When it was given up.
-    pub released_at: Option<UnixMillis>,
-}
 
 impl Holds {
     pub(crate) fn next(self, now: UnixMillis) -> Self {

@@ -29,10 +29,9 @@ mod tests;
 
 pub use self::{
     cause::Cause,
-    cutover::{CommitPoint, Cutover, Stage},
+    cutover::{CommitPoint, Cutover, Holds, Stage},
     decide::{GRACE_MS, Next, View},
     event::{Event, Refusal, Secret},
-    holds::Holds,
     options::Options,
     step::Step,
 };

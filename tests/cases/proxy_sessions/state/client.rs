@@ -123,7 +123,7 @@ fn finish<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn frame(payload: &[u8], first_sequence: u8) -> Vec<u8> {
-    let last = (payload.len() % MAX_PAYLOAD_BYTES == 0).then_some(&[][..]);
+    let last = (payload.len().is_multiple_of(MAX_PAYLOAD_BYTES)).then_some(&[][..]);
     let packets = payload.chunks(MAX_PAYLOAD_BYTES).chain(last).zip(first_sequence..);
     packets
         .map(|(part, sequence)| [&part.len().to_le_bytes()[..3], &[sequence], part].concat())
