@@ -324,6 +324,13 @@ impl Parser {
                 Test::Null
             } else if self.takes("IN") {
                 Test::Equal(self.list(Self::literal)?)
+            } else if self.takes("BETWEEN") {
+                let low = self.literal()?;
+                self.expect("AND")?;
+                if self.literal()? != low {
+                    return Err("1235: BETWEEN with two different bounds".to_owned());
+                }
+                Test::Equal(vec![low])
             } else {
                 self.expect("=")?;
                 Test::Equal(vec![self.literal()?])
