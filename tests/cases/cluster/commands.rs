@@ -500,7 +500,14 @@ async fn one_operation_on_a_task_at_a_time() -> Result<()> {
     bench.target.freeze()?;
     let first = {
         let (dmctl, file) = (dmctl.clone(), file.clone());
-        tokio::spawn(async move { dmctl.json(&["start-task", &file]).await })
+        tokio::spawn(async move {
+            // The second command holds the latch for a moment, too, and may come first.
+            wait::until("the first to be accepted", 2 * SOON, || async {
+                let answer = dmctl.json(&["start-task", &file]).await?;
+                Ok((!answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024:"))).then_some(answer))
+            })
+            .await
+        })
     };
     let second = wait::until("the second to be refused", SOON, || async {
         let answer = dmctl.json(&["pause-task", "latch"]).await?;
