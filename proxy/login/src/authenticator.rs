@@ -52,7 +52,7 @@ impl Authenticator {
     }
 
     /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client
-    /// is told; `on_response` is called at the client's first packet. Returns the client's stream, after the OK.
+    /// receives; `on_response` is called at the client's first packet. Returns the client's stream, after the OK.
     ///
     /// # Errors
     /// The server refused, or a peer failed. The client has been sent the error.
