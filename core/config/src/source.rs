@@ -5,11 +5,13 @@
 //! The format is that of the original DM ("DM" below).
 
 pub mod raw;
+mod read_replica;
 
 use dm_model::{BinlogPosition, Flavor, GtidSet, SourceId};
 use dm_rules::{CaseSensitivity, event_filter};
 use serde::{Deserialize, Serialize};
 
+pub use self::read_replica::ReadReplica;
 use crate::{
     Error, SecretKey, Warning, db,
     db::DbConfig,
@@ -36,6 +38,8 @@ pub struct SourceConfig {
     /// May contain credentials.
     pub relay_dir: String,
     pub from: db::raw::Db,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_replica: Option<ReadReplica>,
     pub purge: Purge,
     pub checker: Checker,
     /// 0: to be chosen at random.
@@ -88,7 +92,7 @@ impl SourceConfig {
             None | Some("") => None,
             Some(text) => Some(Flavor::parse(text).ok_or_else(|| Error::Flavor { text: text.to_owned() })?),
         };
-        let source = Self {
+        let mut source = Self {
             source_id: SourceId::parse(source_id).map_err(|source| Error::SourceId { source })?,
             enable: raw.enable.unwrap_or(true),
             enable_gtid: raw.enable_gtid.unwrap_or(false),
@@ -98,13 +102,15 @@ impl SourceConfig {
             relay_binlog_gtid: raw.relay_binlog_gtid.unwrap_or_default(),
             relay_dir: raw.relay_dir.filter(|dir| !dir.is_empty()).unwrap_or_else(|| "relay-dir".to_owned()),
             from: raw.from.or_else(|| flavor.map(|_| offline())).unwrap_or_default(),
+            read_replica: None,
             purge: Purge::check(raw.purge.unwrap_or_default()),
             checker: Checker::check(raw.checker.unwrap_or_default())?,
             server_id: raw.server_id.unwrap_or(0),
             case_sensitive: raw.case_sensitive.unwrap_or(false),
             filters: raw.filters.unwrap_or_default(),
         };
-        source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
+        let from = source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
+        source.read_replica = ReadReplica::check(raw.read_replica.unwrap_or_default(), &from)?;
         check_relay_start(&source)?;
         parse_relay_dir(&source.relay_dir)?;
         event_filter::EventFilter::compile(&source.filters, CaseSensitivity::of_flag(source.case_sensitive))?;

@@ -52,6 +52,12 @@ pub struct SubtaskConfig {
     pub binary_columns: Vec<String>,
     pub online_ddl: OnlineDdlPatterns,
     pub from: DbConfig,
+    /// The source's `read-replica`; see [`Self::copy_from`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_replica: Option<Box<DbConfig>>,
+    /// `read-replica.validate`; see [`Self::scan_from`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub scans_replica: bool,
     pub target: DbConfig,
     /// `None`: to be detected from the source's version.
     pub flavor: Option<Flavor>,
@@ -116,6 +122,8 @@ impl SubtaskConfig {
             collation: task.collation,
             binary_columns: task.binary_columns.clone(),
             online_ddl: task.online_ddl.clone(),
+            read_replica: source.read_replica.as_ref().map(|it| Box::new(it.database(&from))),
+            scans_replica: source.read_replica.as_ref().is_some_and(|it| it.validate),
             from,
             target: task.target_database(secret)?,
             flavor: source.flavor,
@@ -143,6 +151,16 @@ impl SubtaskConfig {
         };
         subtask.rules()?;
         Ok(subtask)
+    }
+
+    /// The server from which the copy reads rows: the source's `read-replica`, else `from`.
+    pub fn copy_from(&self) -> &DbConfig {
+        self.read_replica.as_deref().unwrap_or(&self.from)
+    }
+
+    /// The server whose tables validation scans.
+    pub fn scan_from(&self) -> &DbConfig {
+        if self.scans_replica { self.copy_from() } else { &self.from }
     }
 
     /// Whether the shard-DDL lock decides about DDLs of merged tables.

@@ -25,6 +25,7 @@ use crate::{
     catalog::schema::{self, TableEntry},
     facts,
     privileges::{Grants, grants},
+    replica_status,
 };
 
 /// The longest wait for one answer or one row.
@@ -68,6 +69,14 @@ impl Inspector {
 
     pub async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {
         limited(schema::create_table(&mut self.conn, table)).await
+    }
+
+    /// As [`Self::create_table`] for each table, in one round trip unless some are missing.
+    ///
+    /// # Errors
+    /// A query fails or times out.
+    pub async fn create_tables(&mut self, tables: &[&TableName]) -> Result<Vec<Option<String>>> {
+        limited(schema::create_tables(&mut self.conn, tables)).await
     }
 
     /// Whether each table exists and has a row.
@@ -146,6 +155,14 @@ impl Inspector {
     /// The server does not answer.
     pub async fn grants(&mut self) -> Result<Grants> {
         limited(grants(&mut self.conn)).await
+    }
+
+    /// The server's replication channels. `None`: the user may not list them.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn replica_channels(&mut self) -> Result<Option<Vec<replica_status::Channel>>> {
+        limited(replica_status::channels(&mut self.conn, &self.facts)).await
     }
 
     /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is on.

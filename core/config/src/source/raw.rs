@@ -26,6 +26,9 @@ pub struct Source {
     pub relay_dir: Option<String>,
     /// The connection to the source. Only a source for `task-mode: load` may omit it, if it sets `flavor`. Required.
     pub from: Option<Db>,
+    /// A replica from which the copy reads rows, with the account and TLS settings of `from`. The binlog still comes
+    /// from `from`.
+    pub read_replica: Option<ReadReplica>,
     /// When relay log files that no task needs are deleted.
     pub purge: Option<Purge>,
     /// How subtasks resume after transient errors.
@@ -44,6 +47,17 @@ pub struct Source {
     pub auto_fix_gtid: Option<IgnoredAny>,
     /// Ignored: deprecated in the original DM.
     pub tracer: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub struct ReadReplica {
+    /// The replica's host name or IP address. Required.
+    pub host: Option<String>,
+    /// Its port. Default: that of `from`.
+    pub port: Option<u16>,
+    /// Validation scans the replica, too. Rows that differ there are read again from `from`. Default: `false`.
+    pub validate: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

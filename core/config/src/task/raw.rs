@@ -200,6 +200,8 @@ pub struct Dump {
     pub statement_size: Option<u64>,
     /// The approximate row limit of a chunk. Default: `200000`.
     pub rows: Option<u64>,
+    /// The longest time for which the copy keeps one read view open. Default: `10m`.
+    pub max_view_age: Option<String>,
     /// An SQL condition that selects the rows to copy, in every table. It does not apply to replication. Default: none.
     #[serde(rename = "where")]
     pub condition: Option<String>,
@@ -292,11 +294,12 @@ pub struct Validate {
     /// `once` compares all rows one time, `fast` the rows that change, `full` both and repeatedly, `none` nothing.
     /// Default: `once`, or `none` for an incremental task.
     pub mode: Option<String>,
-    /// The share of time during which validation may work, from `1%` to `100%`. Default: `10%`.
+    /// The share of time during which validation may work, from `1%` to `100%`. Unless it is set, the first round
+    /// does not rest while the source has headroom. Default: `10%`.
     pub budget: Option<String>,
     /// `report` or `ignore` rows that only the target has. Default: `report`.
     pub extra_rows: Option<String>,
-    /// Chunks that are compared in parallel when `budget` is `100%`. Default: `4`.
+    /// Chunks that are compared in parallel while validation does not rest. Default: `4`.
     pub worker_count: Option<u32>,
     /// The pause between two comparisons of all rows in mode `full`. Default: `10s`.
     pub validate_interval: Option<String>,

@@ -48,7 +48,7 @@ fn the_minimal_file_gets_its_defaults() {
     assert_eq!(instance.sync.safe_mode_duration, Duration::ZERO);
     assert_eq!(instance.sync.checkpoint_flush_interval, Duration::from_secs(30));
     assert_eq!(instance.validate.mode, ValidationMode::Once);
-    assert_eq!(instance.validate.budget_percent, 10);
+    assert_eq!(instance.validate.budget_percent, None);
     assert_eq!(task.target_database(None).unwrap().session["foreign_key_checks"], "0");
 }
 
@@ -216,6 +216,8 @@ fn every_bad_instance_has_its_code() {
         ("route-rules: [r]", 20038),
         ("expression-filters: [x]", 20040),
         ("mydumper: {chunk-filesize: big}", 20047),
+        ("mydumper: {max-view-age: 0s}", 60013),
+        ("mydumper: {max-view-age: long}", 60013),
         ("loader: {import-mode: magic}", 20053),
         ("loader: {on-duplicate-logical: shrug}", 20054),
         ("validator-config-name: x", 20056),

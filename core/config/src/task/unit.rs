@@ -24,6 +24,9 @@ pub struct DumpOptions {
     pub statement_size_bytes: u64,
     /// Rows of one chunk.
     pub rows: u64,
+    /// The longest time for which the copy keeps one read view open. Never zero.
+    #[serde(default = "default_view_age")]
+    pub max_view_age: Duration,
     /// Appended to every SELECT; empty: nothing.
     pub condition: String,
     pub skip_tz_utc: bool,
@@ -116,8 +119,8 @@ pub struct SyncOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValidateOptions {
     pub mode: ValidationMode,
-    /// The share of time during which the validator may work, from 1 to 100.
-    pub budget_percent: u32,
+    /// The share of time during which the validator may work, from 1 to 100. `None` leaves it to the validator.
+    pub budget_percent: Option<u32>,
     /// Rows that only the target has are no difference (`extra-rows: ignore`).
     pub ignores_extra_rows: bool,
     /// Chunks that are compared in parallel.
@@ -138,6 +141,9 @@ impl DumpOptions {
             chunk_filesize_bytes: size::parse_mebibytes(&filesize).ok_or(Error::ChunkFilesize { text: filesize })?,
             statement_size_bytes: extra.statement_bytes.or(raw.statement_size).unwrap_or(0),
             rows: raw.rows.filter(|rows| *rows > 0).unwrap_or(200_000),
+            max_view_age: one_of(raw.max_view_age, default_view_age(), positive_duration).map_err(|text| {
+                Error::Value { key: "max-view-age", text, expected: "a positive duration such as \"10m\"" }
+            })?,
             condition: raw.condition.unwrap_or_default(),
             skip_tz_utc: raw.skip_tz_utc.unwrap_or(true),
             extra_args: raw.extra_args.unwrap_or_default(),
@@ -246,11 +252,8 @@ impl ValidateOptions {
         let is_ignore = |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
         Ok(Self {
             mode: one_of(raw.mode, default, ValidationMode::parse).map_err(|text| Error::ValidationMode { text })?,
-            budget_percent: one_of(raw.budget, 10, Self::parse_budget).map_err(|text| Error::Value {
-                key: "budget",
-                text,
-                expected: "a percentage from 1% to 100%",
-            })?,
+            budget_percent: one_of(raw.budget, None, |text| Self::parse_budget(text).map(Some))
+                .map_err(|text| Error::Value { key: "budget", text, expected: "a percentage from 1% to 100%" })?,
             ignores_extra_rows: one_of(raw.extra_rows, false, is_ignore).map_err(|text| Error::Value {
                 key: "extra-rows",
                 text,
@@ -271,6 +274,14 @@ impl ValidateOptions {
 /// True for `s3://…`.
 pub(crate) fn is_s3(dir: &str) -> bool {
     dir.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3://"))
+}
+
+fn default_view_age() -> Duration {
+    Duration::from_secs(600)
+}
+
+fn positive_duration(text: &str) -> Option<Duration> {
+    GoDuration::parse(text).map(Duration::from).filter(|it| !it.is_zero())
 }
 
 fn duration(key: &'static str, text: Option<String>, default_s: u64) -> Result<Duration, Error> {

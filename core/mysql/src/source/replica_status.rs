@@ -25,10 +25,15 @@ pub enum ReplicaLag {
 
 /// A row of SHOW REPLICA STATUS. The positions are those of the primary's binlog.
 #[derive(Debug, Clone)]
-pub(super) struct Channel {
-    primary: String,
-    pub(super) is_running: bool,
-    pub(super) seconds_behind: u64,
+pub struct Channel {
+    /// A host and port.
+    pub primary: String,
+    pub is_running: bool,
+    pub seconds_behind: u64,
+    /// `SOURCE_DELAY`.
+    pub delay_seconds: u64,
+    /// The name and value of each `Replicate_…` column that is not empty.
+    pub filters: Vec<(String, String)>,
     received: BinlogPosition,
     applied: BinlogPosition,
 }
@@ -63,7 +68,7 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
 }
 
 /// `None`: the user lacks the privilege, which is SLAVE MONITOR since MariaDB 10.5.9.
-pub(super) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Vec<Channel>>> {
+pub(crate) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Vec<Channel>>> {
     let sql = match facts.flavor {
         Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
         Flavor::MySql if facts.is_tidb => return Ok(Some(Vec::new())),
@@ -92,10 +97,13 @@ impl Channel {
             [name, renamed.as_str()].into_iter().find_map(|name| row.get_opt(name)?.ok()).unwrap_or_default()
         };
         let number = |name| text(name).parse::<u64>().unwrap_or(0);
+        let filters = row.columns_ref().iter().map(|it| it.name_str()).filter(|name| name.starts_with("Replicate_"));
         (!text("Channel_Name").starts_with("group_replication_")).then(|| Self {
             primary: format!("{}:{}", text("Master_Host"), text("Master_Port")),
             is_running: text("Slave_IO_Running") == "Yes" && text("Slave_SQL_Running") == "Yes",
             seconds_behind: number("Seconds_Behind_Master"),
+            delay_seconds: number("SQL_Delay"),
+            filters: filters.map(|name| (name.to_string(), text(&name))).filter(|it| !it.1.is_empty()).collect(),
             received: BinlogPosition::new(text("Master_Log_File"), number("Read_Master_Log_Pos")),
             applied: BinlogPosition::new(text("Relay_Master_Log_File"), number("Exec_Master_Log_Pos")),
         })

@@ -110,6 +110,11 @@ pub struct TableStatus {
     /// Since the last complete scan began, and since the unfinished one began.
     pub other_writer: Option<OtherWriter>,
     pub scan_other_writer: Option<OtherWriter>,
+    /// The address of the replica from which the last complete scan, and the unfinished one, read some or all rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan_replica: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +149,11 @@ impl Status {
     /// Whether the subtask validates, or has results of an earlier validation.
     pub fn is_in_use(&self) -> bool {
         self.mode != Mode::None || self.tables.is_some()
+    }
+
+    /// Whether no round has ended since validation began, or since an operator discarded its results.
+    pub fn is_first_round(&self) -> bool {
+        self.finished_round < self.min_round.max(1)
     }
 
     /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores differences.
@@ -200,6 +210,8 @@ impl TableStatus {
             scan_began_at: None,
             other_writer: None,
             scan_other_writer: None,
+            replica: None,
+            scan_replica: None,
         }
     }
 

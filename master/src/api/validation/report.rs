@@ -2,7 +2,7 @@
 //!
 //! The records are read while validation continues, so the verdict is the worst that any of them supports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Stage, TableName};
 use dm_proto::{
@@ -73,7 +73,13 @@ async fn add_subtask(
     let (from, target) = (&records.config.from, &records.config.target);
     let address = format!("{}:{}", from.host, from.port);
     report.target = format!("{}:{}", target.host, target.port);
-    let source = pb::ReportedSource { source, address, mode, validator_binlog, validator_binlog_gtid };
+    let scans = tables.iter().filter(|it| it.compared_at.is_some());
+    let scanned: BTreeSet<String> = scans.map(|it| it.replica.as_ref().unwrap_or(&address).clone()).collect();
+    report.caveats.extend(scanned.iter().filter(|it| **it != address).map(|replica| {
+        format!("{source}: rows in which the replica {replica}, which was scanned, differs from {address}.")
+    }));
+    let scanned = Vec::from_iter(scanned);
+    let source = pb::ReportedSource { source, address, mode, validator_binlog, validator_binlog_gtid, scanned };
     let mut verdict = records.status.verdict(None);
     for table in &tables {
         let counts = counts.get(&table.source).copied().unwrap_or_default();

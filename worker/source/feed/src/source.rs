@@ -29,6 +29,9 @@ pub const NO_BINLOG: Code = Code::new(
 #[derive(Debug, Clone)]
 pub struct Source {
     pub connector: Connector,
+    /// The server that rows are read from: the `read-replica`, else the same as `connector`.
+    pub rows: Connector,
+    pub(crate) has_replica: bool,
     pub facts: ServerFacts,
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
@@ -77,6 +80,11 @@ impl Source {
             second_replica_uuid: log::replica_uuid(&second, &config.id),
             relay: Some(Arc::new(relay)),
             server: None,
+            rows: config
+                .read_replica
+                .as_ref()
+                .map_or_else(|| connector.clone(), |it| Connector::new(it, Purpose::SourceRead)),
+            has_replica: config.read_replica.is_some(),
             connector,
             facts,
             charsets,
