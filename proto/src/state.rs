@@ -103,14 +103,28 @@ impl pb::SubTaskStatus {
         self.state.as_ref().map_or("", |it| &it.actor)
     }
 
-    /// `None` unless the subtask has reported on its replication.
+    /// `None` unless the subtask has reported on its replication, and its full copy is complete.
     pub fn sync(&self) -> Option<&pb::SyncStatus> {
         if let Some(Status::Sync(sync)) = &self.status { Some(sync) } else { None }
     }
 
+    /// As [`sync`](Self::sync), but also during the full copy, once its first round has ended.
+    pub fn replication(&self) -> Option<&pb::SyncStatus> {
+        if let Some(Status::Load(load)) = &self.status { load.replication.as_ref() } else { self.sync() }
+    }
+
+    /// For the fields of [`replication`](Self::replication) that the master fills in.
+    pub fn replication_mut(&mut self) -> Option<&mut pb::SyncStatus> {
+        match self.status.as_mut()? {
+            Status::Sync(sync) => Some(sync),
+            Status::Load(load) => load.replication.as_mut(),
+            Status::Msg(_) | Status::Check(_) | Status::Dump(_) => None,
+        }
+    }
+
     /// The tables that an error has stopped, which is in their `reason`. The subtask itself may be running.
     pub fn failed_tables(&self) -> impl Iterator<Item = &pb::DetachedTable> {
-        self.sync().into_iter().flat_map(|sync| &sync.detached_tables).filter(|it| {
+        self.replication().into_iter().flat_map(|sync| &sync.detached_tables).filter(|it| {
             it.state() == DetachedState::NeedsCopy
                 || it.state() == DetachedState::Suspended && error_text::parse(&it.reason).is_some()
         })

@@ -4,6 +4,7 @@ mod bottleneck;
 mod copy;
 mod indexes;
 mod replication;
+mod rounds;
 #[cfg(test)]
 mod tests;
 mod throttled;
@@ -51,6 +52,10 @@ pub enum Measured<'a> {
     /// The full copy waits for these sessions of the source.
     CopyBlocked(&'a str),
     Copying(Copying<'a>),
+    /// A round after the first, or the index builds after the last. The first field describes that work.
+    InRound(Box<Self>, Replication<'a>),
+    /// The full copy waits for replication to catch up.
+    BetweenRounds(Replication<'a>),
     Replicating(Replication<'a>),
 }
 
@@ -89,6 +94,8 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
                 .advise("Let these sessions finish, or kill them.")
         }
         Measured::Copying(copying) => copying.explain(),
+        Measured::InRound(copy, replication) => rounds::in_round(explain(copy), replication),
+        Measured::BetweenRounds(replication) => rounds::between(replication),
         Measured::Replicating(replication) => replication.explain(),
     }
 }

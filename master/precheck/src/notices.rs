@@ -65,6 +65,6 @@ pub(super) async fn retention(subtask: &SubtaskConfig, source: &GatheredSource) 
     let _closed = conn.disconnect().await;
     let copied: BTreeSet<&TableName> = source.tables.iter().map(|table| &table.name).collect();
     let sizes = tables.iter().filter(|table| copied.contains(&table.name)).map(|table| table.data_bytes);
-    let warnings = settings.check(sizes.fold(0, u64::saturating_add));
+    let warnings = settings.check(sizes.fold(0, u64::saturating_add), 0, subtask.dump.max_view_age);
     Ok(warnings.into_iter().map(|(text, fix)| Finding::warn(text).with_instruction(fix)).collect())
 }

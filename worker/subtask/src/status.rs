@@ -23,7 +23,8 @@ use dm_throttle::Throttle;
 use tokio::sync::Notify;
 
 pub use self::view::{
-    DetachedState, DetachedTable, IndexesView, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
+    AddressesInUse, DetachedState, DetachedTable, IndexesView, LoadView, Pause, ProgressView, StatusView, SyncView,
+    TableView, UnitView,
 };
 use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};

@@ -1,6 +1,6 @@
 //! The settings that decide which rows a full copy writes to which tables, and how they may change while it is unfinished.
 //!
-//! Filters are not among them: they apply to replication, which has not begun. These settings are stored as JSON with the plan of
+//! Filters are not among them: they apply only to replication. These settings are stored as JSON with the plan of
 //! the copy, so names of fields must not change.
 //!
 //! If a task is stopped during the copy and started with an edited file, `start-task` compares the stored settings with

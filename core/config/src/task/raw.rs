@@ -200,8 +200,10 @@ pub struct Dump {
     pub statement_size: Option<u64>,
     /// The approximate row limit of a chunk. Default: `200000`.
     pub rows: Option<u64>,
-    /// The longest time for which the copy keeps one read view open. Default: `10m`.
+    /// A round of the copy ends, and closes its read view, after this time. Default: `10m`.
     pub max_view_age: Option<String>,
+    /// A round also ends when InnoDB's history list has grown by this many entries. Default: `1000000`.
+    pub max_history_growth: Option<u64>,
     /// An SQL condition that selects the rows to copy, in every table. It does not apply to replication. Default: none.
     #[serde(rename = "where")]
     pub condition: Option<String>,

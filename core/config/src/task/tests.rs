@@ -218,6 +218,7 @@ fn every_bad_instance_has_its_code() {
         ("mydumper: {chunk-filesize: big}", 20047),
         ("mydumper: {max-view-age: 0s}", 60013),
         ("mydumper: {max-view-age: long}", 60013),
+        ("mydumper: {max-history-growth: 0}", 60013),
         ("loader: {import-mode: magic}", 20053),
         ("loader: {on-duplicate-logical: shrug}", 20054),
         ("validator-config-name: x", 20056),

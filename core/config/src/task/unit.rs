@@ -27,6 +27,9 @@ pub struct DumpOptions {
     /// The longest time for which the copy keeps one read view open. Never zero.
     #[serde(default = "default_view_age")]
     pub max_view_age: Duration,
+    /// By how many entries InnoDB's history list may grow while one read view is open. Never zero.
+    #[serde(default = "default_history_growth")]
+    pub max_history_growth: u64,
     /// Appended to every SELECT; empty: nothing.
     pub condition: String,
     pub skip_tz_utc: bool,
@@ -144,6 +147,13 @@ impl DumpOptions {
             max_view_age: one_of(raw.max_view_age, default_view_age(), positive_duration).map_err(|text| {
                 Error::Value { key: "max-view-age", text, expected: "a positive duration such as \"10m\"" }
             })?,
+            max_history_growth: Some(raw.max_history_growth.unwrap_or_else(default_history_growth))
+                .filter(|it| *it > 0)
+                .ok_or_else(|| Error::Value {
+                    key: "max-history-growth",
+                    text: "0".to_owned(),
+                    expected: "a positive integer",
+                })?,
             condition: raw.condition.unwrap_or_default(),
             skip_tz_utc: raw.skip_tz_utc.unwrap_or(true),
             extra_args: raw.extra_args.unwrap_or_default(),
@@ -278,6 +288,10 @@ pub(crate) fn is_s3(dir: &str) -> bool {
 
 fn default_view_age() -> Duration {
     Duration::from_secs(600)
+}
+
+fn default_history_growth() -> u64 {
+    1_000_000
 }
 
 fn positive_duration(text: &str) -> Option<Duration> {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
-const NORMAL_LAG: Duration = Duration::from_secs(3);
+pub(super) const NORMAL_LAG: Duration = Duration::from_secs(3);
 /// A stream never blocks on I/O, so it misses its probes for this long only while it computes or waits for a CPU.
 const PROBE_OVERDUE: Duration = Duration::from_secs(3);
 /// A target transaction of this age is blocked rather than slow.
@@ -114,7 +114,7 @@ impl Replication<'_> {
         }
     }
 
-    fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
+    pub(super) fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
         let DetachedGroup { cause, oldest, age, n_others } = *group;
         let others = if n_others > 0 { format!(" (and {n_others} more)") } else { String::new() };
         let has_been =

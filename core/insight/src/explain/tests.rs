@@ -60,6 +60,16 @@ fn serial(probe: Probe) -> Probe {
 }
 
 #[test]
+fn lag_between_rounds_needs_a_person_only_if_it_grows() {
+    let needs_action = |lag_at| {
+        let profile = profile(&[(20, backlog(900, 1), Binlog::HasMore)], lag_at);
+        explain(&Measured::BetweenRounds(lagging(&profile))).needs_action
+    };
+    assert!(needs_action(|now| now));
+    assert!(!needs_action(|_| secs(60)));
+}
+
+#[test]
 fn the_last_stage_with_a_queue_is_the_cause() {
     for (probe, expected) in [
         (Probe { is_ddl_running: true, ..serial(backlog(5, 1)) }, Cause::Ddl),

@@ -14,10 +14,21 @@ const KEEPS_UP: Duration = Duration::from_secs(60);
 pub enum Activity {
     Replicating,
     Copying {
+        /// Until the copy closes its read view, and replication goes on.
         remaining: Option<Duration>,
     },
     /// The subtask or one of its tables waits for an operator.
     Paused,
+}
+
+impl Activity {
+    /// A copy with `time_left` whose read view is `view_age` old. A view that is well past `max_view_age` belongs to a
+    /// table that needs one view, so it may last as long as the copy.
+    pub fn in_round(time_left: Option<Duration>, view_age: Duration, max_view_age: Duration) -> Self {
+        let is_overdue = view_age > max_view_age.saturating_add(KEEPS_UP);
+        let of_round = max_view_age.saturating_sub(view_age).max(Duration::from_secs(1));
+        Self::Copying { remaining: time_left.map(|left| if is_overdue { left } else { left.min(of_round) }) }
+    }
 }
 
 /// Whether the subtask is likely to lose the file.
@@ -144,7 +155,7 @@ fn summary(file: &str, by_settings: Option<Duration>, by_purges: Option<Duration
     };
     let copy = match activity {
         Activity::Copying { remaining: Some(remaining) } => {
-            format!("; the copy needs another {}", duration_text(remaining))
+            format!("; the copy needs it for up to {}", duration_text(remaining))
         }
         Activity::Copying { remaining: None } | Activity::Replicating | Activity::Paused => String::new(),
     };

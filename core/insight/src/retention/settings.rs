@@ -65,22 +65,27 @@ impl Settings {
         Self { max_age, age_setting, provider, max_size: size("max_binlog_total_size").or(size("binlog_space_limit")) }
     }
 
-    /// The precheck's warnings, each with its fix, for a task that first copies `n_bytes` of table data.
-    pub fn check(&self, n_bytes: u64) -> Vec<(String, String)> {
-        let copy = Duration::from_secs(n_bytes / ((COPY_GIB_PER_HOUR << 30) / HOUR.as_secs()));
-        let needed = DAY.max(copy * 2);
+    /// The precheck's warnings, each with its fix, for a task that first copies `n_bytes` of table data in rounds of
+    /// `max_view_age`. Of these, `n_one_view_bytes` prolong their round until they are copied.
+    pub fn check(&self, n_bytes: u64, n_one_view_bytes: u64, max_view_age: Duration) -> Vec<(String, String)> {
+        let time = |n_bytes| Duration::from_secs(n_bytes / ((COPY_GIB_PER_HOUR << 30) / HOUR.as_secs()));
+        let round = time(n_bytes).min(max_view_age).max(time(n_one_view_bytes));
+        let needed = DAY.max(round * 2);
         let by_age = self.max_age.filter(|age| *age < needed).map(|age| {
             let mut text = format!("the source keeps binlogs for {}", duration_text(age));
-            if !copy.is_zero() {
-                text +=
-                    &format!(", and the full copy takes about {} at {COPY_GIB_PER_HOUR} GiB/h", duration_text(copy));
+            if round == max_view_age {
+                text += &format!(", and a round of the copy takes {} (`max-view-age`)", duration_text(round));
+            } else if !round.is_zero() {
+                let round = duration_text(round);
+                text += &format!(", and the copy needs one read view for about {round} at {COPY_GIB_PER_HOUR} GiB/h");
             }
-            (text + ". If the copy or a pause outlasts the binlogs, the task needs a new copy", self.raise_age(needed))
+            text += ". If a round of the copy or a pause outlasts the binlogs, the task needs a new copy";
+            (text, self.raise_age(needed))
         });
         let by_size = self.max_size.map(|(_, n_bytes)| {
             let text = format!(
-                "the source keeps at most {} MiB of binlogs. If it writes more during the full copy or a pause, the \
-                 task needs a new copy",
+                "the source keeps at most {} MiB of binlogs. If it writes more during a round of the copy or a pause, \
+                 the task needs a new copy",
                 n_bytes >> 20
             );
             (text, self.lift_size_limit())

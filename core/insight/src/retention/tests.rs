@@ -34,9 +34,9 @@ fn forecast(tracker: &mut Tracker, number: u64, activity: Activity, hour: u64) -
 }
 
 #[test]
-fn the_precheck_wants_a_day_or_twice_the_copy() {
+fn the_precheck_wants_a_day_or_twice_the_longest_view() {
     let check = |values: &[(&str, &str)], n_gib: u64, expected: &str| {
-        let fix: String = settings(values).check(n_gib << 30).into_iter().map(|(_, fix)| fix).collect();
+        let fix: String = settings(values).check(1 << 50, n_gib << 30, HOUR).into_iter().map(|(_, fix)| fix).collect();
         assert!(fix.contains(expected) && fix.is_empty() == expected.is_empty(), "{values:?}: {fix}");
     };
     check(&[(SECONDS, "86399")], 0, "SET PERSIST binlog_expire_logs_seconds = 259200;");
@@ -71,6 +71,17 @@ fn the_risk_depends_on_how_long_the_file_is_needed() {
         let forecast = forecast(&mut tracker, number, activity, 10);
         assert_eq!((forecast.remaining(), forecast.risk), (Some(HOUR * n_hours), risk), "{forecast:?}");
     }
+}
+
+#[test]
+fn the_binlog_need_only_outlast_a_round() {
+    let day = settings(&[(SECONDS, "86400")]);
+    assert_eq!(day.check(1 << 50, 0, HOUR * 12), []);
+    assert!(day.check(1 << 50, 0, HOUR * 13)[0].0.contains("`max-view-age`"));
+    assert_eq!(day.check(1 << 30, 0, HOUR * 13), [], "the copy ends before its first round does");
+    let mut tracker = Tracker::new(listing(2..=10, &[(SECONDS, "28800")]));
+    let mut risk = |view_age| forecast(&mut tracker, 10, Activity::in_round(Some(HOUR * 99), view_age, HOUR), 10).risk;
+    assert_eq!([HOUR / 2, HOUR, HOUR * 2].map(&mut risk), [Risk::Safe, Risk::Safe, Risk::Expiring]);
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl SourceMark {
         // After a restart, the copy unit runs briefly without writing.
         self.is_copying |= seen.unit == Some(UnitKind::Load) && seen.is_advancing;
         if seen.unit == Some(UnitKind::Sync) && std::mem::take(&mut self.is_copying) {
-            events.push((now, EventKind::Copied, "The full copy is complete, and replication has begun.".to_owned()));
+            events.push((now, EventKind::Copied, "The full copy is complete.".to_owned()));
         }
         events.extend(seen.ddls.iter().filter_map(|ddl| self.observe_ddl(ddl)));
         events.extend(self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)));

@@ -16,23 +16,35 @@ pub fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
         (None, Stage::Finished) => Measured::Finished,
         (None, Stage::New | Stage::Resuming) => Measured::Starting,
         (None, Stage::Stopping | Stage::Stopped) => Measured::Ending,
-        (None, Stage::Running) => match (view.sync(), &view.copy_blocked_on, view.load()) {
-            (Some(sync), ..) => Measured::Replicating(replication(view, sync, now)),
-            (None, _, Some(load)) if load.dump_check.is_some() => Measured::CheckingDump,
-            (None, _, Some(load)) if load.is_indexing() => Measured::Indexing {
-                n_done: load.indexes.finished_tables,
-                n_tables: load.indexes.total_tables,
-                running: &load.indexes.running,
-            },
-            (None, Some(sessions), _) => Measured::CopyBlocked(sessions),
-            (None, None, Some(load)) => Measured::Copying(Copying {
-                time_left: load.eta_seconds.map(Duration::from_secs),
-                profile: load.profile,
-                throttle: view.gauges(),
-            }),
-            (None, None, None) => Measured::Starting,
+        (None, Stage::Running) => match (view.replication().map(|it| replication(view, it, now)), view.load()) {
+            (None, _) => copy(view),
+            (Some(replication), None) => Measured::Replicating(replication),
+            (Some(replication), Some(load))
+                if view.is_in_round() || load.is_indexing() || view.copy_blocked_on.is_some() =>
+            {
+                Measured::InRound(Box::new(copy(view)), replication)
+            }
+            (Some(replication), Some(_)) => Measured::BetweenRounds(replication),
         },
     })
+}
+
+fn copy(view: &StatusView) -> Measured<'_> {
+    match (&view.copy_blocked_on, view.load()) {
+        (_, Some(load)) if load.dump_check.is_some() => Measured::CheckingDump,
+        (_, Some(load)) if load.is_indexing() => Measured::Indexing {
+            n_done: load.indexes.finished_tables,
+            n_tables: load.indexes.total_tables,
+            running: &load.indexes.running,
+        },
+        (Some(sessions), _) => Measured::CopyBlocked(sessions),
+        (None, Some(load)) => Measured::Copying(Copying {
+            time_left: load.eta_seconds.map(Duration::from_secs),
+            profile: load.profile,
+            throttle: view.gauges(),
+        }),
+        (None, None) => Measured::Starting,
+    }
 }
 
 fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) -> Replication<'a> {

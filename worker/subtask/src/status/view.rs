@@ -44,7 +44,7 @@ pub struct LoadView {
     pub eta_seconds: Option<u64>,
     /// What the chunks in progress have waited for recently.
     pub profile: Option<CopyProfile>,
-    /// The oldest snapshot position: replication begins there.
+    /// The position of the copy's read view.
     pub location: Location,
     /// All tables: first those that are being copied, then those that wait, then those that are done.
     pub tables: Arc<[TableView]>,
@@ -208,6 +208,13 @@ pub struct LifetimeCounts {
     pub n_rows_diverged: u64,
 }
 
+/// The `host:port` that a run uses. `None` for a database with a single address, or if none could be chosen.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AddressesInUse {
+    pub source: Option<String>,
+    pub target: Option<String>,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct StatusView {
     pub epoch: Epoch,
@@ -219,8 +226,11 @@ pub struct StatusView {
     /// Where the DDL of the current error begins.
     pub error_at: Option<BinlogPosition>,
     pub unit_view: UnitView,
+    /// Replication while the unit is `Load`; see [`replication`](Self::replication).
+    pub(super) between_rounds: Option<SyncView>,
     /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
     pub copy_blocked_on: Option<String>,
+    pub addresses: AddressesInUse,
     pub progress: ProgressView,
     /// How long the source keeps the binlog from [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.
     pub binlog_retention: Option<Forecast>,
@@ -254,7 +264,9 @@ impl StatusView {
             pause: None,
             error_at: None,
             unit_view: UnitView::None,
+            between_rounds: None,
             copy_blocked_on: None,
+            addresses: AddressesInUse::default(),
             progress: ProgressView::default(),
             binlog_retention: None,
             is_relayed: false,
@@ -278,8 +290,8 @@ impl StatusView {
             // Scripts expect the field. The measurements are in the target, which a paused subtask does not read.
             self.unit_view = UnitView::Load(LoadView { location: former.location.clone(), ..LoadView::default() });
         }
-        if former.unit == UnitKind::Sync && !former.location.is_empty() {
-            self.unit_view = UnitView::Sync(SyncView { synced: former.location.clone(), ..SyncView::default() });
+        if (former.unit == UnitKind::Sync || former.behind.is_some()) && !former.location.is_empty() {
+            self.show_replication(SyncView { synced: former.location.clone(), ..SyncView::default() });
             let behind_ms = former.behind.map(|behind| i64::try_from(behind.as_millis()).unwrap_or(i64::MAX));
             self.progress.applied_until = behind_ms.map(|behind_ms| UnixMillis(now.0.saturating_sub(behind_ms)));
         }
@@ -287,7 +299,7 @@ impl StatusView {
 
     /// Whether this worker or an earlier owner has seen a checkpoint of the subtask in the target.
     pub(crate) fn has_seen_checkpoint(&self) -> bool {
-        self.sync().is_some_and(|sync| !sync.synced.is_empty())
+        self.replication().is_some_and(|sync| !sync.synced.is_empty())
             || self.load().is_some_and(|load| load.finished_rows > 0 || !load.location.is_empty())
             || self.progress.chunks_done > 0
             || !self.progress.location.is_empty()
@@ -307,10 +319,33 @@ impl StatusView {
         }
     }
 
-    /// Where replication would begin or resume: the oldest snapshot position of the full copy, or the oldest checkpoint
-    /// of any table. `None` while it is not known.
+    /// As [`sync`](Self::sync), but also during the full copy, once its first round has ended.
+    pub fn replication(&self) -> Option<&SyncView> {
+        self.sync().or(self.between_rounds.as_ref())
+    }
+
+    pub fn replication_mut(&mut self) -> Option<&mut SyncView> {
+        if let UnitView::Sync(sync) = &mut self.unit_view { Some(sync) } else { self.between_rounds.as_mut() }
+    }
+
+    /// Publishes the progress of replication: beside that of the full copy while `unit` is `Load`, else in its place.
+    pub fn show_replication(&mut self, sync: SyncView) {
+        if self.unit == Some(UnitKind::Load) {
+            self.between_rounds = Some(sync);
+        } else {
+            (self.unit_view, self.between_rounds) = (UnitView::Sync(sync), None);
+        }
+    }
+
+    /// Whether the main stream is closed, or not open yet, because the full copy is in a round.
+    pub fn is_in_round(&self) -> bool {
+        self.load().is_some() && self.replication().is_none_or(|it| it.probed_at.is_none())
+    }
+
+    /// Where replication would begin or resume: the position of the full copy's first read view, or the oldest
+    /// checkpoint of any table. `None` while it is not known.
     pub fn oldest_needed_binlog(&self) -> Option<&Location> {
-        let location = self.sync().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
+        let location = self.replication().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
         location.filter(|location| !location.position.is_empty())
     }
 
@@ -321,7 +356,7 @@ impl StatusView {
 
     /// The tables that are detached in this state.
     pub fn detached(&self, state: DetachedState) -> impl Iterator<Item = &DetachedTable> {
-        self.sync().into_iter().flat_map(|sync| &sync.detached).filter(move |table| table.state == state)
+        self.replication().into_iter().flat_map(|sync| &sync.detached).filter(move |table| table.state == state)
     }
 
     /// The tables that wait for a shard-DDL lock, by their target.
@@ -343,7 +378,7 @@ impl StatusView {
 
     /// As [`lag_ms`](Self::lag_ms), for the tables that are not detached.
     pub fn main_stream_lag_ms(&self, now: UnixMillis) -> Option<u64> {
-        self.sync()?;
+        self.replication()?;
         let until = self.progress.applied_until?;
         Some(u64::try_from(now.0 - until.0).unwrap_or(0))
     }

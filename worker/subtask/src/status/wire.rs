@@ -54,7 +54,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
     let status = match &view.unit_view {
         UnitView::None => None,
         UnitView::Message(text) => Some(pb::sub_task_status::Status::Msg(text.clone())),
-        UnitView::Load(it) => Some(pb::sub_task_status::Status::Load(load(view, it))),
+        UnitView::Load(it) => Some(pb::sub_task_status::Status::Load(load(view, it, now))),
         UnitView::Sync(it) => Some(pb::sub_task_status::Status::Sync(sync(view, it, now))),
     };
     pb::SubTaskStatus {
@@ -78,6 +78,8 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         duplicate_rows: duplicate_rows(view),
         binlog_retention: view.binlog_retention.clone().map(Into::into),
         copy_restarts: copy_restarts(view),
+        source_address: view.addresses.source.clone(),
+        target_address: view.addresses.target.clone(),
         copy_blocked_on: view.copy_blocked_on.clone(),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
@@ -103,7 +105,7 @@ fn moves(view: &StatusView) -> bool {
     matches!(view.stage, Stage::Running)
 }
 
-fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
+fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
     let moves = moves(view);
     // nothing planned yet does not mean that all is done
     let is_done = load.chunks_done == load.chunks_total && (load.chunks_total > 0 || view.stage == Stage::Finished);
@@ -129,7 +131,20 @@ fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
             .dump_check
             .map(|(checked, total)| pb::DumpCheck { checked_bytes: to_i64(checked), total_bytes: to_i64(total) }),
         indexes: (load.indexes.total_tables > 0).then(|| deferred_indexes(view, load)),
+        replication: view.replication().map(|it| replication_in_copy(view, it, now)),
     }
+}
+
+fn replication_in_copy(view: &StatusView, replication: &SyncView, now: UnixMillis) -> pb::SyncStatus {
+    let mut status = pb::SyncStatus { synced: false, ..sync(view, replication, now) };
+    if moves(view) && view.is_in_round() {
+        // A closed stream measures nothing.
+        "the end of the copy's round".clone_into(&mut status.blocked_on);
+        (status.recent_rps, status.recent_tps, status.open_appliers, status.busy_appliers) = (0, 0, 0, 0);
+        (status.remaining_bytes, status.remaining_seconds) = (-1, -1);
+        (status.master_binlog, status.master_binlog_gtid) = Default::default();
+    }
+    status
 }
 
 fn deferred_indexes(view: &StatusView, load: &LoadView) -> pb::DeferredIndexes {
