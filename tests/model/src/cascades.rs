@@ -1,27 +1,21 @@
 //! The exhaustive model of changes that foreign keys make (exactly-once.md, "Foreign keys that change rows").
 //!
-//! Three tables with two rows each. The model tries every history of up to four changes, with every way in which an
-//! interruption can split the copy, and with every order of commits that the dependency graph allows. [`source`] plays
-//! InnoDB; [`replica`] uses production's walk, graph and rules of the copy. In the end both must have the same rows.
+//! Three tables with two rows each. The model tries every history of up to four changes, with every order of
+//! commits that the dependency graph allows. [`source`] plays InnoDB; [`replica`] uses production's walk and graph.
+//! In the end both must have the same rows.
 
 mod replica;
-mod source;
-
-use std::collections::BTreeSet;
+pub(crate) mod source;
 
 use dm_ddl::table::ReferentialAction::{Cascade, Restrict, SetNull};
 
 pub use self::replica::Mutant;
 use self::{
     replica::Replica,
-    source::{Change, Key, Rows, Schema},
+    source::{Change, Rows, Schema, key},
 };
 
 const MAX_CHANGES: usize = 4;
-
-const fn key(parent: usize, rules: [dm_ddl::table::ReferentialAction; 2]) -> Option<Key> {
-    Some(Key { parent, on_delete: rules[0], on_update: rules[1] })
-}
 
 const SCHEMAS: [Schema; 4] = [
     [None, key(0, [Cascade, Restrict]), key(1, [Cascade, Restrict])],
@@ -34,28 +28,18 @@ const SCHEMAS: [Schema; 4] = [
 /// Explores everything and returns the number of runs.
 ///
 /// # Errors
-/// The first run that ends with other rows than the source, or that stops although it must not.
+/// The first run that ends with other rows than the source.
 pub fn explore(mutant: Option<Mutant>) -> Result<u64, String> {
     let mut n_runs = 0;
     for schema in &SCHEMAS {
         let replica = Replica::new(schema, mutant);
-        let copies: BTreeSet<_> = replica.copies().collect();
         let first = source::first_rows(schema);
         let mut histories: Vec<(Vec<Change>, Rows)> = vec![(Vec::new(), first)];
         while let Some((history, last)) = histories.pop() {
-            let failed = |what: String| Err(format!("{what}, the source has {last:?}: {history:?} on {schema:?}"));
             for rows in replica.in_every_order(first, &history) {
                 n_runs += 1;
                 if rows != last {
-                    return failed(format!("an order of commits gives {rows:?}"));
-                }
-            }
-            for copy in &copies {
-                n_runs += 1;
-                match replica.after_copy(copy, (first, last), &history) {
-                    Some(rows) if rows != last => return failed(format!("{copy:?} gives {rows:?}")),
-                    None if !copy.may_stop => return failed(format!("{copy:?} stops")),
-                    Some(_) | None => {}
+                    return Err(format!("an order of commits gives {rows:?}, not {last:?}: {history:?} on {schema:?}"));
                 }
             }
             if history.len() < MAX_CHANGES {

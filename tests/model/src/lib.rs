@@ -12,6 +12,7 @@ pub mod cascades;
 pub mod explore;
 mod invariants;
 mod leader;
+pub mod rounds;
 pub mod rules;
 pub mod scenario;
 pub mod streams;

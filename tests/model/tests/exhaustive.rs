@@ -2,6 +2,8 @@
 //!
 //! `DM_MODEL_STATES` raises the bound of states per scenario.
 
+#[path = "exhaustive/rounds.rs"]
+mod rounds;
 #[path = "exhaustive/streams.rs"]
 mod streams;
 

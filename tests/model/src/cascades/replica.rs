@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use dm_copy_plan::fk_group::{CopyFkGroups, CopyState};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
@@ -25,46 +24,16 @@ pub enum Mutant {
     IgnoresSession,
     /// A cascade is ordered by the parent's key only.
     NoOrder,
-    /// When the overlap filter drops a parent's change, its children stay.
-    DroppedWithParent,
-    /// Children change although the copy read them later.
-    ChangesNewerChildren,
-    /// A child with two snapshot positions is filtered by chunk, not replayed.
-    ChildByChunk,
-    /// No table begins again after an interruption.
-    NeverBeginsAgain,
-    /// Replication continues where it cannot find the right children.
-    NeverStops,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 9] = [
-        Self::NoCascade,
-        Self::OneLevel,
-        Self::IgnoresSession,
-        Self::NoOrder,
-        Self::DroppedWithParent,
-        Self::ChangesNewerChildren,
-        Self::ChildByChunk,
-        Self::NeverBeginsAgain,
-        Self::NeverStops,
-    ];
-}
-
-/// A copy that was interrupted before the history and went on after it.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SplitCopy {
-    /// For each table, how many ids were read before the history.
-    n_read_before: [usize; 3],
-    /// Some table could not begin again, because its target holds rows of others.
-    pub(super) may_stop: bool,
+    pub const ALL: [Self; 4] = [Self::NoCascade, Self::OneLevel, Self::IgnoresSession, Self::NoOrder];
 }
 
 pub(super) struct Replica {
     mutant: Option<Mutant>,
     names: [TableName; 3],
     cascades: Arc<Cascades>,
-    fk_groups: CopyFkGroups,
 }
 
 fn number(table: &TableName) -> usize {
@@ -87,46 +56,12 @@ impl Replica {
             table
         });
         let links = names.iter().zip(&tables).flat_map(|(name, table)| Link::all(name, table));
-        let (cascades, fk_groups) = (Arc::new(Cascades::new(links)), CopyFkGroups::new(names.iter().zip(&tables)));
-        Self { mutant, names, cascades, fk_groups }
+        let cascades = Arc::new(Cascades::new(links));
+        Self { mutant, names, cascades }
     }
 
     fn is(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
-    }
-
-    /// Every interruption, with the tables begun again that have to, and without.
-    pub(super) fn copies(&self) -> impl Iterator<Item = SplitCopy> {
-        (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]).flat_map(|mut n_read_before: [usize; 3]| {
-            let progress = n_read_before.map(|n| [CopyState::NotCopied, CopyState::Partial, CopyState::Done][n]);
-            let again = self.fk_groups.to_begin_again(|table| progress[number(table)]);
-            let as_it_is =
-                SplitCopy { n_read_before, may_stop: !again.is_empty() && !self.is(Mutant::NeverBeginsAgain) };
-            again.iter().for_each(|table| n_read_before[number(table)] = 0);
-            [as_it_is, SplitCopy { n_read_before, may_stop: false }]
-        })
-    }
-
-    /// The target's rows after the copy and the history; `None` when replication stops.
-    pub(super) fn after_copy(&self, copy: &SplitCopy, (first, last): (Rows, Rows), history: &[Change]) -> Option<Rows> {
-        let mut rows = last;
-        for (table, n) in copy.n_read_before.into_iter().enumerate() {
-            rows[table][..n].copy_from_slice(&first[table][..n]);
-        }
-        let copied = copy.n_read_before.map(|n| [CopyTime::After, CopyTime::Around, CopyTime::Before][n]);
-        for change in history {
-            match copied[change.table] {
-                CopyTime::After if self.is(Mutant::DroppedWithParent) => continue,
-                CopyTime::After => {}
-                CopyTime::Around if self.is(Mutant::ChildByChunk) => {
-                    let (old, new) = (change.old.filter(|id| *id == 0), change.new.filter(|(id, _)| *id == 0));
-                    Change { old, new, ..*change }.write(&mut rows);
-                }
-                CopyTime::Around | CopyTime::Before => change.write(&mut rows),
-            }
-            self.cascade(change, copied, &mut rows)?;
-        }
-        Some(rows)
     }
 
     /// The target's rows for each order in which appliers can commit the changes.
@@ -136,8 +71,7 @@ impl Replica {
             let ids = change.old.into_iter().chain(change.new.map(|(id, _)| id));
             let mut uses = vec![(Resource(change.table as u32), Access::Shared)];
             let action = self.action(change).filter(|_| !self.is(Mutant::NoOrder));
-            let reach =
-                action.and_then(|action| self.reach(change, &action, [CopyTime::Before; 3])).unwrap_or_default();
+            let reach = action.and_then(|action| self.reach(change, &action)).unwrap_or_default();
             uses.extend(reach.targets.iter().map(|table| (Resource(number(table) as u32), Access::Exclusive)));
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
             graph.add(SequenceNumber(n), TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
@@ -151,7 +85,7 @@ impl Replica {
                 let committed: SequenceNumber = sent.remove(index);
                 let change = &history[committed.0 as usize];
                 change.write(&mut rows);
-                self.cascade(change, [CopyTime::Before; 3], &mut rows);
+                self.cascade(change, &mut rows);
                 graph.commit(committed);
                 open.push((graph, sent, rows));
             }
@@ -169,24 +103,15 @@ impl Replica {
         }
     }
 
-    fn reach(&self, change: &Change, action: &CascadeAction, copied: [CopyTime; 3]) -> Option<Reach> {
-        match self.cascades.reach(&self.names[change.table], action, |link| copied[number(&link.child)]) {
-            Ok(reach) if self.is(Mutant::ChangesNewerChildren) => Some(Reach { copied_after: [].into(), ..reach }),
-            Ok(reach) => Some(reach),
-            Err(_) => self.is(Mutant::NeverStops).then(|| {
-                let copied_after =
-                    self.names.iter().filter(|it| copied[number(it)] == CopyTime::After).cloned().collect();
-                Reach { copied_after, ..Reach::default() }
-            }),
-        }
+    fn reach(&self, change: &Change, action: &CascadeAction) -> Option<Reach> {
+        self.cascades.reach(&self.names[change.table], action, |_| CopyTime::Before).ok()
     }
 
     /// Executes the steps of the walk as a server executes their statements.
-    fn cascade(&self, change: &Change, copied: [CopyTime; 3], rows: &mut Rows) -> Option<()> {
-        let Some(action) = self.action(change) else { return Some(()) };
-        let left_alone = self.reach(change, &action, copied)?.copied_after;
+    fn cascade(&self, change: &Change, rows: &mut Rows) {
+        let Some(action) = self.action(change) else { return };
         let old = vec![("id".to_owned(), change.old.map(literal))];
-        let mut walk = Walk::new(Arc::clone(&self.cascades), left_alone, &self.names[change.table], &action, old);
+        let mut walk = Walk::new(Arc::clone(&self.cascades), [].into(), &self.names[change.table], &action, old);
         while let Some(step) = walk.take_step() {
             let mut found = Vec::new();
             for (id, row) in rows[number(&step.link.target)].iter_mut().enumerate() {
@@ -202,6 +127,5 @@ impl Replica {
                 walk.found(&step, &found);
             }
         }
-        Some(())
     }
 }

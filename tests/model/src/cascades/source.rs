@@ -4,33 +4,37 @@ use dm_ddl::table::ReferentialAction;
 
 /// The foreign key of a table: its column `up` refers to `id` of the parent.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Key {
-    pub(super) parent: usize,
-    pub(super) on_delete: ReferentialAction,
-    pub(super) on_update: ReferentialAction,
+pub(crate) struct Key {
+    pub(crate) parent: usize,
+    pub(crate) on_delete: ReferentialAction,
+    pub(crate) on_update: ReferentialAction,
 }
 
-pub(super) type Schema = [Option<Key>; 3];
+pub(crate) const fn key(parent: usize, [on_delete, on_update]: [ReferentialAction; 2]) -> Option<Key> {
+    Some(Key { parent, on_delete, on_update })
+}
+
+pub(crate) type Schema = [Option<Key>; 3];
 
 /// The value of `up`.
-pub(super) type Up = Option<usize>;
+pub(crate) type Up = Option<usize>;
 
 /// By table and id; `None` where there is no such row.
-pub(super) type Rows = [[Option<Up>; 2]; 3];
+pub(crate) type Rows = [[Option<Up>; 2]; 3];
 
 /// A row event.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Change {
-    pub(super) table: usize,
-    pub(super) old: Option<usize>,
-    pub(super) new: Option<(usize, Up)>,
+#[derive(Debug, Clone, Copy, Hash)]
+pub(crate) struct Change {
+    pub(crate) table: usize,
+    pub(crate) old: Option<usize>,
+    pub(crate) new: Option<(usize, Up)>,
     /// `foreign_key_checks` of the session.
-    pub(super) is_checked: bool,
+    pub(crate) is_checked: bool,
 }
 
 impl Change {
     /// Changes the named row and no other.
-    pub(super) fn write(&self, rows: &mut Rows) {
+    pub(crate) fn write(&self, rows: &mut Rows) {
         if let Some(id) = self.old {
             rows[self.table][id] = None;
         }
@@ -41,12 +45,12 @@ impl Change {
 }
 
 /// Every row refers to the parent with the other id.
-pub(super) fn first_rows(schema: &Schema) -> Rows {
+pub(crate) fn first_rows(schema: &Schema) -> Rows {
     schema.map(|key| [1, 0].map(|other| Some(key.map(|_| other))))
 }
 
 /// Every change that the source accepts, with the rows after it.
-pub(super) fn next_changes(schema: &Schema, rows: &Rows) -> Vec<(Change, Rows)> {
+pub(crate) fn next_changes(schema: &Schema, rows: &Rows) -> Vec<(Change, Rows)> {
     let mut changes = Vec::new();
     for (table, key) in schema.iter().enumerate() {
         let is_parent = schema.iter().flatten().any(|key| key.parent == table);
@@ -70,6 +74,11 @@ pub(super) fn next_changes(schema: &Schema, rows: &Rows) -> Vec<(Change, Rows)> 
 /// `None` when a key refuses the change.
 fn executed(schema: &Schema, mut rows: Rows, change: Change) -> Option<Rows> {
     change.write(&mut rows);
+    cascaded(schema, rows, change)
+}
+
+/// Changes the children of a row that has changed; `None` when a key refuses that.
+pub(crate) fn cascaded(schema: &Schema, mut rows: Rows, change: Change) -> Option<Rows> {
     let new = change.new.map(|(id, _)| id);
     let Some(old) = change.old.filter(|old| change.is_checked && Some(*old) != new) else { return Some(rows) };
     for (table, key) in schema.iter().enumerate() {
