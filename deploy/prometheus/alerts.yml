@@ -84,7 +84,7 @@ groups:
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: an error has ended the sync unit. See `query-status`."
       - alert: DM_binlog_file_gap_between_master_syncer
-        expr: dm_syncer_binlog_file{node="master"} - ignoring (node) dm_syncer_binlog_file{node="syncer"} > 1
+        expr: dm_syncer_binlog_file{node="master"} - ignoring (node) dm_syncer_binlog_file{node="syncer"} > 1 unless on (task, source_id) dm_loader_progress < 1
         for: 10m
         labels: {level: critical}
         annotations:
@@ -104,8 +104,9 @@ groups:
         labels: {level: critical}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: a table is not replicated until a person acts. See `query-status`."
+      # During the full copy, the lag rises in every round.
       - alert: DM_replication_lag
-        expr: max by (task, source_id) (dm_syncer_replication_lag_gauge) > 300
+        expr: max by (task, source_id) (dm_syncer_replication_lag_gauge) > 300 unless on (task, source_id) dm_loader_progress < 1
         for: 10m
         labels: {level: warning}
         annotations:

@@ -77,7 +77,7 @@ pub enum Error {
     Unchangeable { key: &'static str, workaround: &'static str },
     #[error("task {opposite} replicates in the opposite direction, so changes would return to their origin")]
     Circular { opposite: dm_model::TaskName },
-    #[error("current unit is {unit}, operators are for events of the binlog, which only Sync reads")]
+    #[error("current unit is {unit}, and replication has not begun")]
     NotReplicating { unit: dm_model::UnitKind },
     #[error("cannot reach the {} database at {address}", if matches!(.scope, Scope::Upstream) { "source" } else { "target" })]
     Unreachable {
@@ -337,7 +337,7 @@ impl Coded for Error {
                 Class::DmWorker,
                 Scope::Internal,
                 Level::High,
-                "Please wait until the task replicates.",
+                "Wait until the first round of the copy has ended (`max-view-age`).",
             ),
             Self::Unreachable { scope, .. } => Code::new(
                 10001,

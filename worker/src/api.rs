@@ -130,7 +130,7 @@ impl Worker for WorkerService {
             if id.task.as_str() == task && sources.iter().any(|source| source == id.source.as_str()) {
                 let view = cell.read();
                 // A row is shown only while its subtask is paused, or its table is out of regular replication.
-                let is_unresolved = |row: &RefusedRow| view.pause.is_some() || view.unit_view.is_detached(&row.source);
+                let is_unresolved = |row: &RefusedRow| view.pause.is_some() || view.is_detached(&row.source);
                 let unresolved = cell.refused_rows().to_vec().into_iter().filter(is_unresolved);
                 rows.extend(unresolved.map(|row| message(&id.source, row)));
             }

@@ -40,7 +40,7 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             if let Some(Status::Load(LoadStatus { indexes: Some(indexes), .. })) = &subtask.status {
                 notes.extend(indexes.running.iter().map(|build| format!("{name}: {}", index_build(build))));
             }
-            if let Some(Status::Sync(sync)) = &subtask.status {
+            if let Some(sync) = subtask.replication() {
                 detached.extend(detached_tables(sync).map(|text| format!("{name}: {text}")));
             }
             notes.extend(notes_of(subtask).into_iter().map(|note| format!("{name}: {note}")));
@@ -58,7 +58,7 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         _ if condition.needs_attention() => bad(condition.as_str()),
         _ => good(condition.as_str()),
     };
-    let has_lag = subtask.sync().is_some() || subtask.lag_seconds() >= 0;
+    let has_lag = subtask.replication().is_some() || subtask.lag_seconds() >= 0;
     let lag = if has_lag { seconds(subtask.lag_seconds()) } else { String::new() };
     let progress = match &subtask.status {
         Some(Status::Sync(sync)) => {
@@ -130,6 +130,8 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     }
     notes.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())));
     notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
+    notes.extend(subtask.source_address.iter().map(|address| format!("reads from {address}")));
+    notes.extend(subtask.target_address.iter().map(|address| format!("writes to {address}")));
     notes.extend(subtask.throttle_notes());
     notes.extend(subtask.validation.iter().flat_map(super::validation::notes));
     notes.extend(subtask.binlog_retention.iter().map(|it| match it.advice.as_str() {
@@ -139,8 +141,9 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }
-    if let Some(Status::Sync(sync)) = &subtask.status {
-        notes.extend((!sync.blocked_on.is_empty()).then(|| format!("waits for {}", sync.blocked_on)));
+    if let Some(sync) = subtask.replication() {
+        let subject = if subtask.sync().is_some() { "" } else { "replication " };
+        notes.extend((!sync.blocked_on.is_empty()).then(|| format!("{subject}waits for {}", sync.blocked_on)));
         let n_pending = sync.pending_table_commands;
         notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));
         let runs = |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));

@@ -46,10 +46,19 @@ Source:
     enable: {type: boolean, default: false, description: Must be true before this API starts a task on the source.}
     flavor: {type: string, description: mysql or mariadb; detected if omitted.}
     security: {$ref: Security}
+    read_replica: {$ref: ReadReplica}
     purge: {$ref: Purge}
     relay_config: {$ref: RelayConfig}
     task_name_list: {$ref: NameList}
     status_list: {type: array, items: {$ref: SourceStatus}}
+ReadReplica:
+  description: A replica from which the copy reads rows, with the source's account. An update that omits it keeps it.
+  type: object
+  required: [host]
+  properties:
+    host: {type: string, description: An empty host removes the replica.}
+    port: {$ref: Port}
+    validate: {type: boolean, description: "Validation scans the replica, too."}
 Purge:
   description: When unneeded relay log files are deleted. The units are seconds, hours and GiB.
   type: object
@@ -307,6 +316,7 @@ LoadStatus:
     meta_binlog: {type: string}
     meta_binlog_gtid: {type: string}
     bps: {type: integer, format: int64}
+    replication: {$ref: SyncStatus}
 SyncStatus:
   type: object
   required: [total_events, total_tps, recent_tps, master_binlog, master_binlog_gtid, syncer_binlog, syncer_binlog_gtid,

@@ -138,10 +138,11 @@ fn is_qualified_ddl(sql: &str) -> bool {
     })
 }
 
-/// Only replication reads events.
+/// Only replication reads events, and it begins after the first round of the full copy.
 pub(super) fn check_unit(leading: &LeaderState, id: &SubtaskId) -> Result<(), Error> {
     let unit = leading.statuses.latest(id).and_then(|latest| latest.report.unit);
     match unit {
+        Some(UnitKind::Load) if leading.statuses.replication(id).is_some() => Ok(()),
         Some(unit @ (UnitKind::Check | UnitKind::Dump | UnitKind::Load)) => Err(Error::NotReplicating { unit }),
         Some(UnitKind::Sync | UnitKind::Relay) | None => Ok(()),
     }

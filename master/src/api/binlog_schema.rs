@@ -62,7 +62,7 @@ async fn one(
         }
     };
     if !is_paused(leading, state, id) {
-        return Err(refusal(&table, "the subtask must be paused in unit Sync; use `pause-task` first"));
+        return Err(refusal(&table, "the subtask must be paused after replication has begun; use `pause-task` first"));
     }
     if tables::detached(&subtask).await?.contains(&table) {
         return Err(refusal(&table, "the table is detached from the others; bring it back first, or use `table copy`"));
@@ -81,7 +81,7 @@ fn is_paused(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
     let unit = latest.report.unit.or(subtask.progress.as_ref().map(|progress| progress.unit));
     subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)
         && latest.report.stage == Some(Stage::Paused)
-        && unit == Some(UnitKind::Sync)
+        && (unit == Some(UnitKind::Sync) || leading.statuses.replication(id).is_some())
 }
 
 /// A table's definition; or, where a part of the name is empty, the possible names as JSON.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::{
     convert::{lock_id, position_text},
-    pb::{self, sub_task_status::Status as Body},
+    pb,
 };
 use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
@@ -100,7 +100,7 @@ fn progress(view: &StateView, id: &SubtaskId) -> pb::MissingSource {
         Some(_) => format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name()),
         None => "without a dm-worker".to_owned(),
     };
-    if let Some(Body::Sync(sync)) = status.status {
+    if let Some(sync) = status.replication().cloned() {
         shown.syncer_binlog = sync.syncer_binlog;
         shown.master_binlog = sync.master_binlog;
         // The lag of the shards that already wait does not explain why another is missing.

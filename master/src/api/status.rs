@@ -46,8 +46,7 @@ pub(crate) fn query(
                 (status.result, status.relay_status) = (report.result, report.relay);
             }
             for status in &mut shown.sub_task_status {
-                if let (Some(Body::Sync(sync)), Ok(task)) = (&mut status.status, TaskName::parse(status.name.as_str()))
-                {
+                if let (Ok(task), Some(sync)) = (TaskName::parse(status.name.as_str()), status.replication_mut()) {
                     complete(sync, state, &SubtaskId::new(task, source.clone()), &mut locks);
                 }
             }

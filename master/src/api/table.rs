@@ -8,7 +8,7 @@ pub(crate) mod refused_rows;
 use std::collections::BTreeSet;
 
 use dm_model::{SubtaskId, TableName, TaskName};
-use dm_proto::pb::{DetachedState, OperateTableRequest, TableOp, sub_task_status::Status};
+use dm_proto::pb::{DetachedState, OperateTableRequest, TableOp};
 use dm_state::{
     State,
     record::{TableAction, TableCommand},
@@ -128,8 +128,7 @@ async fn find(
 /// Refuses what would have no effect, as far as the newest heartbeat shows.
 fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
     check_unit(leading, id)?;
-    let shown = leading.statuses.latest(id).and_then(|latest| latest.report.shown?.into_message().status);
-    let (TableAction::Resume, Some(Status::Sync(sync))) = (command.action, shown) else { return Ok(()) };
+    let (TableAction::Resume, Some(sync)) = (command.action, leading.statuses.replication(id)) else { return Ok(()) };
     let name = command.table.to_string();
     match sync.detached_tables.iter().find(|detached| detached.table == name) {
         Some(detached) if matches!(detached.state(), DetachedState::WaitingForLock | DetachedState::NeedsCopy) => {

@@ -7,8 +7,7 @@ use dm_model::{BinlogPosition, Epoch, Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::{
     PassedOn,
     convert::{location_of, stage_of, unit_of},
-    pb::{self, sub_task_status::Status as Body},
-    session as wire,
+    pb, session as wire,
 };
 use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 
@@ -66,10 +65,7 @@ pub(crate) fn errors(result: &pb::ProcessResult) -> Vec<String> {
 }
 
 fn seconds_behind(status: &pb::SubTaskStatus) -> Option<u64> {
-    match status.status.as_ref()? {
-        Body::Sync(sync) => u64::try_from(sync.seconds_behind_master).ok(),
-        Body::Msg(_) | Body::Check(_) | Body::Dump(_) | Body::Load(_) => None,
-    }
+    u64::try_from(status.replication()?.seconds_behind_master).ok()
 }
 
 fn watermark(progress: &wire::Progress) -> Option<WatermarkRecord> {
@@ -111,7 +107,7 @@ mod tests {
             stage: pb::Stage::Paused.into(),
             unit: pb::UnitType::Sync.into(),
             result: Some(pb::ProcessResult { errors: vec![error], ..pb::ProcessResult::default() }),
-            status: Some(Body::Sync(sync)),
+            status: Some(pb::sub_task_status::Status::Sync(sync)),
             ..pb::SubTaskStatus::default()
         };
         let of = |task: &str| wire::SubtaskReport {

@@ -47,17 +47,19 @@ pub(crate) fn observe(
         seen.health = health(&status, report.error_position.map(|at| at.to_string()).unwrap_or_default());
     }
     (seen.unit, seen.ddls, seen.validation) = (report.unit, report.recent_ddls, validation(&status));
+    if let Some(sync) = status.replication() {
+        let needs_operator =
+            |it: &&pb::DetachedTable| matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy);
+        seen.suspended_table = sync.detached_tables.iter().find(needs_operator).map(|it| it.table.clone());
+        seen.has_detached_tables = sync.detached_table_count > 0 || !subtask.table_commands.is_empty();
+    }
     let counters = match &status.status {
         Some(Body::Sync(sync)) => {
-            let needs_operator =
-                |it: &&pb::DetachedTable| matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy);
-            seen.suspended_table = sync.detached_tables.iter().find(needs_operator).map(|it| it.table.clone());
-            seen.has_detached_tables = sync.detached_table_count > 0 || !subtask.table_commands.is_empty();
             seen.is_advancing = sync.recent_rps > 0 || task_state::is_negligible(sync.main_stream_lag_seconds);
             Some((UnitKind::Sync, sync.total_rows, sync.io_total_bytes))
         }
         Some(Body::Load(load)) if load.total_tables > 0 => {
-            seen.is_advancing = load.bps > 0;
+            seen.is_advancing = load.bps > 0 || load.replication.as_ref().is_some_and(|it| it.recent_rps > 0);
             Some((UnitKind::Load, load.finished_rows, load.finished_bytes.unsigned_abs()))
         }
         Some(_) | None => None,

@@ -77,6 +77,11 @@ impl Statuses {
         self.lock().reports.get(id).cloned()
     }
 
+    /// The last reported status of replication, which begins after the first round of the full copy.
+    pub(crate) fn replication(&self, id: &SubtaskId) -> Option<dm_proto::pb::SyncStatus> {
+        self.latest(id)?.report.shown?.into_message().replication().cloned()
+    }
+
     /// What the source's worker reports about the source as a whole.
     pub fn of_source(&self, state: &State, source: &SourceId) -> Option<SourceReport> {
         let session = state.source(source)?.placement.as_ref()?.session;

@@ -53,7 +53,7 @@ fn reported_or_stored(
         if report_age_ms > SILENCE_MS {
             status.explanation = explained(Measured::Silent(at.elapsed()));
         }
-        if let Some(Body::Sync(sync)) = &mut status.status {
+        if let Some(sync) = status.replication_mut() {
             sync.pending_table_commands = i64::try_from(subtask.table_commands.len()).unwrap_or(i64::MAX);
             sync.synced &= subtask.table_commands.is_empty() && report_age_ms <= SILENCE_MS;
             sync.seconds_behind_master = facts.lag_seconds;

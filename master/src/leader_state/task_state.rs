@@ -25,7 +25,8 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
     let comparison = validation.and_then(|it| it.comparison.as_ref());
     let differs = comparison.is_some_and(|it| it.open_differences + it.different_tables > 0);
     let is_binlog_at_risk = status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
-    let has_table = |state| status.sync().is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state));
+    let has_table =
+        |state| status.replication().is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state));
     // The first rule that applies wins.
     let rules = [
         (phase == State::Finished && differs, State::Differences, "operator"),
@@ -150,6 +151,19 @@ mod tests {
             (sync.detached_tables, sync.detached_table_count) = (vec![table], 1);
         });
         assert_eq!(at_ddl, "catching-up shard-ddl stale source's DBA");
+    }
+
+    #[test]
+    fn a_copy_without_lag_has_not_caught_up_and_shows_its_stopped_tables() {
+        let table = pb::DetachedTable { state: DetachedState::Suspended.into(), ..Default::default() };
+        for (detached_tables, condition) in [(vec![], State::Copying), (vec![table], State::TableStopped)] {
+            let replication = Some(pb::SyncStatus { total_rows: 1, detached_tables, ..Default::default() });
+            let status = Some(Status::Load(pb::LoadStatus { replication, ..Default::default() }));
+            let status = pb::SubTaskStatus { stage: Stage::Running.into(), status, ..Default::default() };
+            let facts = Facts { is_leader: true, has_worker: true, is_source_failing: false, lag_seconds: 0 };
+            let state = decide(&status, &facts);
+            assert_eq!((state.condition.as_str(), state.caught_up), (condition.as_str(), false));
+        }
     }
 
     #[test]

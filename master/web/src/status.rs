@@ -61,8 +61,9 @@ pub(crate) struct Subtask<'a> {
 }
 
 impl<'a> Subtask<'a> {
+    /// Also during the full copy, after its first round.
     pub(crate) fn sync(&self) -> Option<&'a pb::SyncStatus> {
-        self.status.sync()
+        self.status.replication()
     }
 
     pub(crate) fn indexes(&self) -> Option<&'a pb::DeferredIndexes> {

@@ -88,7 +88,7 @@ fn nodes(master: f64, syncer: f64) -> Samples<f64> {
 }
 
 fn positions(view: &StatusView, of: fn(&BinlogPosition) -> f64) -> Samples<f64> {
-    match view.sync() {
+    match view.replication() {
         Some(sync) => nodes(of(&sync.source.position), of(&sync.synced.position)),
         None => nodes(0.0, of(&view.progress.location.position)),
     }
@@ -100,7 +100,7 @@ fn file_number(position: &BinlogPosition) -> f64 {
 }
 
 fn of_sync(view: &StatusView, read: fn(&SyncView) -> f64) -> Samples<f64> {
-    one(view.sync().map_or(0.0, read))
+    one(view.replication().map_or(0.0, read))
 }
 
 /// Nothing unless the subtask validates.
@@ -153,7 +153,7 @@ pub(super) const READ: &[ReadSeries] = &[
         |view, now| lag_seconds(view, now).map_or_else(Vec::new, one),
     ),
     view("syncer_remaining_time", "estimated seconds to catch up, -1 when not known", TSW, |view, _| {
-        one(view.sync().map_or(-1.0, |sync| sync.remaining_seconds.map_or(-1.0, |seconds| seconds as f64)))
+        one(view.replication().map_or(-1.0, |sync| sync.remaining_seconds.map_or(-1.0, |seconds| seconds as f64)))
     }),
     view("syncer_shard_lock_resolving", "1 while waiting for a shard DDL", TS, |view, _| {
         one(f64::from(u8::from(view.detached(DetachedState::WaitingForLock).next().is_some())))
@@ -256,7 +256,7 @@ pub(super) const READ: &[ReadSeries] = &[
     view("loader_progress", "share of the full copy that is done, 0 to 1", TSW, |view, _| {
         one(match view.load() {
             Some(load) if load.chunks_done == load.chunks_total && load.chunks_total > 0 => 1.0,
-            Some(load) if load.total_bytes > 0 => (load.finished_bytes as f64 / load.total_bytes as f64).min(1.0),
+            Some(load) if load.total_bytes > 0 => (load.finished_bytes as f64 / load.total_bytes as f64).min(0.9999),
             Some(_) => 0.0,
             // replication follows a copy that is complete
             None => f64::from(u8::from(view.sync().is_some())),
@@ -310,7 +310,7 @@ pub(super) const READ: &[ReadSeries] = &[
         "syncer_remaining_bytes",
         "bytes of binlog between the target and the source's end, -1 when not known",
         TSW,
-        |view, _| one(view.sync().map_or(-1.0, |sync| sync.remaining_bytes.map_or(-1.0, |bytes| bytes as f64))),
+        |view, _| one(view.replication().map_or(-1.0, |sync| sync.remaining_bytes.map_or(-1.0, |bytes| bytes as f64))),
     ),
     view(
         "worker_binlog_remaining_seconds",

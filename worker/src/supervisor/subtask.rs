@@ -13,6 +13,7 @@ use dm_model::{
     ClusterId, Stage, SubtaskId, UnitKind, UnixMillis,
     error::{Class, Report, Scope},
 };
+use dm_mysql::gtid_check::MISSING;
 use dm_runtime::clock;
 use dm_subtask::{
     assignment::{Assignment, Assignments, PasswordKey},
@@ -167,8 +168,8 @@ impl SubtaskRunner {
     async fn attempt(&mut self) -> NextState {
         let assignment = self.desired.borrow_and_update().clone();
         // This run tries the refused rows again, except those of suspended tables.
-        let unit_view = self.cell.read().unit_view;
-        self.cell.refused_rows().retain(|table| unit_view.is_detached(table));
+        let before = self.cell.read();
+        self.cell.refused_rows().retain(|table| before.is_detached(table));
         self.cell.announce(|view| {
             // the units report `Running` after the takeover; before it, the target may turn out to belong to another
             // owner
@@ -255,6 +256,11 @@ impl SubtaskRunner {
                 // wait until the leader stops the subtask, so that the leader gets the report
                 NextState::Rest(None)
             }
+            UnitEnd::Failed(failure) if failure.report.code == unit::addresses::MOVED.number => {
+                warn!(reason = failure.report.message, "starting the subtask again");
+                // `rest` handles a request that has arrived meanwhile.
+                NextState::Rest(Some(Duration::ZERO))
+            }
             UnitEnd::Failed(Failure { report, ddl_at }) => {
                 let report = workaround::complete(report);
                 let verdict = self.backoff.on_error(clock::monotonic_ms(), &report, rand::random::<f64>());
@@ -292,6 +298,7 @@ impl SubtaskRunner {
         }
         let series = match view.unit {
             Some(UnitKind::Sync | UnitKind::Relay) => "syncer_exit_with_error_count",
+            Some(UnitKind::Load) if report.class == Class::SyncUnit => "syncer_exit_with_error_count",
             // dump and load are one unit here: which side failed determines which of DM's two counters it belongs to
             _ if report.scope == Scope::Upstream || report.class == Class::DumpUnit => "dumpling_exit_with_error_count",
             Some(UnitKind::Check | UnitKind::Dump | UnitKind::Load) | None => "loader_exit_with_error_count",
@@ -308,6 +315,11 @@ impl SubtaskRunner {
     async fn rest(&mut self, wait: Option<Duration>) -> NextState {
         let until = wait.map(|wait| Instant::now() + wait);
         let assignment = self.desired.borrow().clone();
+        // Another server may have the transactions that the last one lacked.
+        let follows_failover = wait.is_some()
+            || matches!(self.cell.read().pause, Some(Pause::Error { report, .. }) if report.code == MISSING.number);
+        let mut failover =
+            Box::pin(unit::addresses::changed(assignment.clone(), self.secret_key.clone(), self.cell.clone()));
         let mut following =
             Box::pin(unit::paused::follow_source(assignment, self.secret_key.clone(), self.cell.clone()));
         loop {
@@ -331,6 +343,10 @@ impl SubtaskRunner {
                     }
                 }
                 never = &mut following => match never {},
+                () = &mut failover, if follows_failover => {
+                    self.reason = Operation::AutoResume;
+                    return NextState::Run;
+                }
                 () = waited => {
                     self.reason = Operation::AutoResume;
                     return NextState::Run;

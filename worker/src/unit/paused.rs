@@ -8,7 +8,7 @@ use dm_mysql::{Connector, Purpose, facts, schema};
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
-    status::{StatusCell, UnitView},
+    status::StatusCell,
 };
 use tokio::{
     task::spawn_blocking,
@@ -23,7 +23,7 @@ pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: Statu
     sleep(PERIOD).await;
     let view = cell.read();
     if view.stage == Stage::Paused
-        && view.sync().is_some()
+        && view.replication().is_some()
         // This compiles the rules, and a paused subtask has no threads of its own.
         && let Ok(Ok(resolved)) = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
     {
@@ -48,7 +48,7 @@ async fn ask(source: &Connector) -> dm_mysql::Result<Location> {
 
 fn show(cell: &StatusCell, end: Location) {
     cell.update(|view| {
-        if let UnitView::Sync(sync) = &mut view.unit_view {
+        if let Some(sync) = view.replication_mut() {
             if sync.source.position != end.position {
                 let (from, to) = (&sync.synced.position, &end.position);
                 sync.remaining_bytes = (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));

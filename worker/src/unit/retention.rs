@@ -43,7 +43,7 @@ pub async fn follow(
         let resolved = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config)).await;
         let watched = async {
             match resolved.ok().flatten().filter(|config| config.mode.has_sync()) {
-                Some(config) => Watcher { config, cluster: cluster.clone(), known: None }.run(&cell).await,
+                Some(config) => Watcher { config, cluster: cluster.clone(), known: None, round: None }.run(&cell).await,
                 None => std::future::pending().await,
             }
         };
@@ -58,6 +58,8 @@ struct Watcher {
     config: SubtaskConfig,
     cluster: ClusterId,
     known: Option<Binlogs>,
+    /// The position of the full copy's current round, and when it was first seen.
+    round: Option<(BinlogPosition, Instant)>,
 }
 
 /// What the source has answered.
@@ -124,15 +126,33 @@ impl Watcher {
     }
 
     /// The previous forecast stays until the age of a new file is known.
-    fn show(&self, cell: &StatusCell) {
+    fn show(&mut self, cell: &StatusCell) {
         let view = cell.read();
-        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(cell, &view)) else {
+        let activity = self.activity(&view);
+        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(cell, &view, activity))
+        else {
             return cell.update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
         };
         if forecast.risk.needs_action() && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk) {
             warn!(detail = forecast.summary, advice = forecast.advice, "the binlog retention is too short");
         }
         cell.update(|view| view.binlog_retention = Some(forecast));
+    }
+
+    fn activity(&mut self, view: &StatusView) -> Activity {
+        let previous = self.round.take();
+        let waits = [DetachedState::Suspended, DetachedState::WaitingForLock];
+        if view.stage != Stage::Running || waits.into_iter().any(|state| view.detached(state).next().is_some()) {
+            return Activity::Paused;
+        }
+        let Some(load) = view.load().filter(|_| view.is_in_round()) else { return Activity::Replicating };
+        let (position, remaining) = (&load.location.position, load.eta_seconds.map(Duration::from_secs));
+        if self.config.mode.reads_dump() {
+            return Activity::Copying { remaining };
+        }
+        let since = previous.filter(|(seen, _)| seen == position).map_or_else(Instant::now, |(_, since)| since);
+        self.round = Some((position.clone(), since));
+        Activity::in_round(remaining, since.elapsed(), self.config.dump.max_view_age)
     }
 }
 
@@ -144,9 +164,9 @@ impl Binlogs {
         self.tracker.oldest_if_purged(&needed.position).filter(|_| has_all).unwrap_or(&needed.position)
     }
 
-    fn forecast(&self, cell: &StatusCell, view: &StatusView) -> Option<Forecast> {
+    fn forecast(&self, cell: &StatusCell, view: &StatusView, activity: Activity) -> Option<Forecast> {
         let now = self.listed_at.1.saturating_add(self.listed_at.0.elapsed().as_secs());
-        self.tracker.forecast(self.resume_position(&needed_of_source(cell, view)?), activity(view), now)
+        self.tracker.forecast(self.resume_position(&needed_of_source(cell, view)?), activity, now)
     }
 }
 
@@ -160,14 +180,4 @@ fn relayed(cell: &StatusCell, view: &StatusView) -> Option<Forecast> {
 fn needed_of_source(cell: &StatusCell, view: &StatusView) -> Option<Location> {
     let needed = view.oldest_needed_binlog()?;
     Some(cell.relay().end_after(&needed.position.file).unwrap_or_else(|| needed.clone()))
-}
-
-fn activity(view: &StatusView) -> Activity {
-    let waits = [DetachedState::Suspended, DetachedState::WaitingForLock];
-    if view.stage != Stage::Running || waits.into_iter().any(|state| view.detached(state).next().is_some()) {
-        return Activity::Paused;
-    }
-    view.load().map_or(Activity::Replicating, |load| Activity::Copying {
-        remaining: load.eta_seconds.map(Duration::from_secs),
-    })
 }

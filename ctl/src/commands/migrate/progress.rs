@@ -210,7 +210,14 @@ impl Progress {
         self.samples.push_front((elapsed, n_rows));
         self.samples.truncate(RATE_SAMPLES);
         parts.extend(left.filter(|seconds| *seconds > 0).map(|seconds| format!("{} left", duration(seconds))));
+        parts.extend(self.lag_text());
         parts.join(", ")
+    }
+
+    /// The lag of the rows that are copied so far.
+    fn lag_text(&self) -> Option<String> {
+        let lag = self.copies.values().flat_map(|it| &it.replication).map(|it| it.seconds_behind_master).max()?;
+        Some(format!("lag {}", duration(u64::try_from(lag).ok()?)))
     }
 
     fn index_text(&self) -> String {
@@ -227,6 +234,7 @@ impl Progress {
             parts.extend((build.percent >= 0).then(|| format!("{}%", build.percent)));
             parts.extend(build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")));
         }
+        parts.extend(self.lag_text());
         printable(&parts.join(", "))
     }
 
@@ -245,6 +253,7 @@ impl Progress {
 fn complete(load: &mut LoadStatus) {
     (load.estimate_total_rows, load.completed_tables, load.eta_seconds) = (load.finished_rows, load.total_tables, 0);
     load.tables.clear();
+    load.replication = None;
     if let Some(indexes) = &mut load.indexes {
         indexes.completed_tables = indexes.total_tables;
         indexes.running.clear();
@@ -302,7 +311,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         lines.push(("Warning", format!("the source may purge binlogs that are still needed\n{}", it.advice)));
     }
     if subtask.copy_blocked_on.is_some() {
-        lines.push(("Warning", "other sessions delay the snapshot; query-status names them".to_owned()));
+        lines.push(("Warning", "the snapshot waits for other sessions or a replica; see query-status".to_owned()));
     }
     for it in subtask.throttle.iter().filter(|it| it.limiting && it.key.starts_with("max-")) {
         lines.push(("Throttled", format!("the copy is backing off because of --{}; explain has the details", it.key)));
@@ -311,7 +320,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     for it in &subtask.duplicate_rows {
         lines.push(("Warning", format!("the copy of {} has replaced rows with duplicate keys", it.table)));
     }
-    if let Some(Status::Sync(sync)) = &subtask.status {
+    if let Some(sync) = subtask.replication() {
         for it in &sync.detached_tables {
             lines.push(("Detached", format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command)));
         }

@@ -88,14 +88,19 @@ fn dump(copy: &pb::LoadStatus) -> Value {
 }
 
 fn load(copy: &pb::LoadStatus) -> Value {
-    json!({
+    let mut status = json!({
         "finished_bytes": copy.finished_bytes,
         "total_bytes": copy.total_bytes,
         "progress": copy.progress,
         "meta_binlog": copy.meta_binlog,
         "meta_binlog_gtid": copy.meta_binlog_gtid,
         "bps": copy.bps,
-    })
+    });
+    // DM's clients take a `sync_status` to mean that the copy is complete.
+    if let Some(replication) = &copy.replication {
+        status["replication"] = sync(replication);
+    }
+    status
 }
 
 fn sync(sync: &pb::SyncStatus) -> Value {

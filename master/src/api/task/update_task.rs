@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_config::{SubtaskConfig, redact};
+use dm_config::{SubtaskConfig, redact, task::TaskMode};
 use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
 use dm_proto::pb;
 use dm_state::{
@@ -47,7 +47,7 @@ pub(crate) async fn update(
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
-    let pairs = evaluate(context, &state, &new)?;
+    let pairs = evaluate(context, leading, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
     let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
@@ -63,7 +63,7 @@ pub(crate) async fn update(
     for (source, tables) in &added {
         changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
     }
-    let copies = Box::pin(copies_for_binary_columns(context, &state, &pairs)).await?;
+    let copies = Box::pin(copies_for_binary_columns(context, leading, &state, &pairs)).await?;
     changes.extend(
         copies
             .iter()
@@ -112,10 +112,11 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
     Ok(added)
 }
 
-/// A `table copy` for each table that a new entry of `binary-columns` names without a wildcard. An unfinished full copy
-/// restarts such a table itself.
+/// A `table copy` for each table that a new entry of `binary-columns` names without a wildcard. In its first round, the
+/// full copy restarts such a table itself.
 async fn copies_for_binary_columns<'a>(
     context: &Context,
+    leading: &LeaderState,
     state: &State,
     pairs: &'a [Pair],
 ) -> Result<Vec<(&'a SubtaskId, TableCommand)>, ApiError> {
@@ -124,7 +125,7 @@ async fn copies_for_binary_columns<'a>(
         let entries = new.binary_columns.iter().filter(|it| !old.binary_columns.contains(it));
         let names: Vec<&str> = entries.filter_map(|it| Some(it.rsplit_once('.')?.0)).collect();
         if names.is_empty()
-            || state.subtask(&new.id).is_none_or(|it| SubtaskPhase::of(it, old) == SubtaskPhase::Copying)
+            || state.subtask(&new.id).is_none_or(|it| SubtaskPhase::reported(leading, it, old) == SubtaskPhase::Copying)
         {
             continue;
         }
@@ -195,23 +196,27 @@ pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revisi
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn evaluate(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
+fn evaluate(context: &Context, leading: &LeaderState, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();
         let next = new.subtasks.iter().find(|next| next.id == subtask.id);
         let next = next.ok_or(dm_config::Error::NoSource { source_id })?;
         let present = config_of(context, state, &subtask.id)?;
-        check_change(subtask, &present, next)?;
+        check_in_phase(SubtaskPhase::reported(leading, subtask, &present), &present, next)?;
         pairs.push((present, next.clone()));
     }
     Ok(pairs)
 }
 
-/// Refuses a change of the task or of the source that the subtask cannot follow now.
+/// Refuses a change of the source that the subtask cannot follow now.
 pub(crate) fn check_change(subtask: &Subtask, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
+    check_in_phase(SubtaskPhase::of(subtask, old), old, new)
+}
+
+fn check_in_phase(phase: SubtaskPhase, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
     dm_projection::rule::check_update(&old.ignore_columns, &new.ignore_columns).map_err(dm_config::Error::from)?;
-    match refusal(old, new, SubtaskPhase::of(subtask, old)) {
+    match refusal(old, new, phase) {
         Some((key, workaround)) => Err(Error::Unchangeable { key, workaround }),
         None => Ok(()),
     }
@@ -221,12 +226,24 @@ pub(crate) fn check_change(subtask: &Subtask, old: &SubtaskConfig, new: &Subtask
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubtaskPhase {
     Copying,
+    /// The full copy is past its first round, and alternates with replication.
+    LaterRounds,
     Replicating,
     /// An operator has paused it after the full copy.
     Paused,
 }
 
 impl SubtaskPhase {
+    /// Only the worker's report distinguishes the rounds of the copy.
+    fn reported(leading: &LeaderState, subtask: &Subtask, config: &SubtaskConfig) -> Self {
+        let phase = Self::of(subtask, config);
+        if phase == Self::Copying && leading.statuses.replication(&subtask.id).is_some() {
+            Self::LaterRounds
+        } else {
+            phase
+        }
+    }
+
     fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
         match (replicates || !(config.mode.has_dump() || config.mode.has_load()), subtask.desired_stage) {
@@ -241,13 +258,12 @@ const NEW_TASK: &str = "start a new task for it";
 
 /// The first setting that may not change now, and what to do instead.
 fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Option<(&'static str, &'static str)> {
-    let place = |config: &SubtaskConfig| (config.target.host.clone(), config.target.port);
     let never = [
         ("task-mode", old.mode != new.mode),
         ("shard-mode", old.shard_mode != new.shard_mode),
         ("meta-schema", old.meta_schema != new.meta_schema),
         ("case-sensitive", old.case != new.case),
-        ("host and port of target-database", place(old) != place(new)),
+        ("host and port of target-database", !old.target.shares_address(&new.target)),
         ("where", old.dump.row_condition() != new.dump.row_condition()),
     ];
     if let Some((key, _)) = never.into_iter().find(|(_, differs)| *differs) {
@@ -261,7 +277,13 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
     ];
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
     match phase {
-        SubtaskPhase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
+        SubtaskPhase::Copying | SubtaskPhase::LaterRounds => changed.find_map(|key| {
+            if old.mode == TaskMode::All && matches!(key, "block-allow-list" | "filters") {
+                (phase == SubtaskPhase::Copying).then_some((key, "wait until the first round of the copy has ended"))
+            } else {
+                Some((key, "wait until the full copy has ended"))
+            }
+        }),
         // the change would send rows to another table from some position in the binlog on, so somebody has to prepare
         // that table
         SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
@@ -324,6 +346,7 @@ mod tests {
             ("a", routed, Some("routes"), Some("routes"), false),
             ("a", allowed, Some("block-allow-list"), None, false),
             ("a", syncer, None, None, false),
+            ("a", "    mydumper: {max-view-age: 1m, max-history-growth: 9}\n", None, None, false),
             ("a", "    mydumper: {where: 'id > 5'}\n", Some("where"), Some("where"), true),
             ("a", "    mydumper: {extra-args: '--where id'}\n", Some("where"), Some("where"), true),
             ("a", "    mydumper: {extra-args: '--threads 2'}\n", None, None, false),
@@ -331,6 +354,7 @@ mod tests {
         ] {
             let new = config(target, rest);
             assert_eq!(word(&new, SubtaskPhase::Copying), copying, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::LaterRounds), copying.filter(|_| rest != allowed), "{rest}");
             assert_eq!(word(&new, SubtaskPhase::Replicating), replicating, "{rest}");
             assert_eq!(word(&new, SubtaskPhase::Paused).is_some(), paused, "{rest}");
         }

@@ -73,7 +73,9 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
         0 => format!("of {}", plural(tasks.len(), "task")),
         _ => format!("including {}", plural(n_urgent_cutovers, "cutover")),
     };
-    let (lag, slowest) = tasks.iter().map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
+    // The lag of a full copy rises in every round, and would hide that of the other tasks.
+    let (lag, slowest) =
+        tasks.iter().filter(|task| !task.is_copying()).map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
     let lag_note = match tasks[..n_urgent].iter().filter(|task| task.lag() < 0 && !task.is_copying()).count() {
         0 if lag > 0 => format!("in {slowest}"),
         0 => "behind the source".to_owned(),

@@ -169,13 +169,6 @@ pub enum UnitView {
     Sync(SyncView),
 }
 
-impl UnitView {
-    /// Whether this source table is outside the main stream, for example because it is suspended.
-    pub fn is_detached(&self, table: &TableName) -> bool {
-        matches!(self, Self::Sync(sync) if sync.detached.iter().any(|it| it.table == *table))
-    }
-}
-
 /// The committed progress. The DM-master leader stores a copy, which the next owner shows until it reads the target.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProgressView {
@@ -352,6 +345,11 @@ impl StatusView {
     /// The limits in effect. Nothing is measured unless the subtask is running.
     pub fn gauges(&self) -> &[Gauge] {
         if self.stage == Stage::Running { &self.throttle } else { &[] }
+    }
+
+    /// Whether this source table is outside the main stream, for example because it is suspended.
+    pub fn is_detached(&self, table: &TableName) -> bool {
+        self.replication().is_some_and(|sync| sync.detached.iter().any(|it| it.table == *table))
     }
 
     /// The tables that are detached in this state.

@@ -31,7 +31,8 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
     let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
-    let written = sync.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
+    let appliers = sync.filter(|it| subtask.load().is_none() || it.busy_appliers > 0);
+    let written = appliers.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
     let runs = subtask.errors().is_empty() && !subtask.is_paused() && subtask.staleness().is_none();
     let limit = match subtask.errors().first().map(|error| error.err_scope.as_str()) {
         Some("upstream") => "source",
@@ -57,12 +58,12 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
-                    @if let Some(sync) = sync.filter(|_| !subtask.is_paused()) { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
+                    @if let Some(sync) = appliers.filter(|_| !subtask.is_paused()) { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
                     @else { (subtask.state.look().1) }
                 }))
                 div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
                 (node("target", &setup.target, html! {
-                    @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" }
+                    @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
                     @if let Some(sync) = sync {
                         @if sync.seconds_behind_master >= 0 { (duration(sync.seconds_behind_master)) " behind, " }
                         "at " (sync.syncer_binlog.trim_matches(['(', ')']).replace(", ", ":"))

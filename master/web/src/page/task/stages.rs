@@ -33,6 +33,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         ),
     };
     let catch_up = match task.state() {
+        _ if !is_copied && task.lag() >= 0 => (Step::Pending, format!("Copied rows {} behind", duration(task.lag()))),
         _ if !is_copied => (Step::Pending, "After the copy".into()),
         _ if keeps_up || is_cut_over => (Step::Done, "Caught up".into()),
         State::CatchingUp | State::Slow if task.lag() >= 0 => (current, format!("{} behind", duration(task.lag()))),

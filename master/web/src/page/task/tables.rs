@@ -71,7 +71,8 @@ fn rows_of<'a>(subtask: &'a Subtask<'a>, tables: &'a Tables) -> Vec<Row<'a>> {
     let blank = Row { subtask, name: "", known: None, copy: None, detached: None };
     if subtask.load().is_some() && subtask.status.stage() != pb::Stage::Finished {
         let own = tables.copying.value.iter().filter(|it| it.source == *source);
-        return own.map(|it| Row { name: &it.table, copy: Some(it), ..blank }).collect();
+        let detached = |name: &str| subtask.detached().iter().find(|it| it.table == name);
+        return own.map(|it| Row { name: &it.table, copy: Some(it), detached: detached(&it.table), ..blank }).collect();
     }
     let known = &tables.known.value;
     let own = &known[known.partition_point(|it| it.source < *source)..known.partition_point(|it| it.source <= *source)];
