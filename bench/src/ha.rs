@@ -16,6 +16,7 @@ pub mod leader;
 pub mod locks;
 pub mod masters_down;
 pub mod netns;
+pub mod promotion;
 pub mod replication_gaps;
 pub mod rolling;
 pub mod samples;
@@ -62,10 +63,12 @@ pub enum Part {
     Scale,
     /// 2,000 shards in one shard-DDL lock, and in 500 locks.
     Locks,
+    /// A source's primary fails, and its replica is promoted.
+    Promotion,
 }
 
 impl Part {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
@@ -80,10 +83,11 @@ impl Part {
         Self::ColdStart,
         Self::Scale,
         Self::Locks,
+        Self::Promotion,
     ];
 
     fn needs_cluster(self) -> bool {
-        !matches!(self, Self::Etcd | Self::Scale | Self::Locks)
+        !matches!(self, Self::Etcd | Self::Scale | Self::Locks | Self::Promotion)
     }
 }
 
@@ -144,6 +148,9 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     if options.parts.contains(&Part::Locks) {
         Box::pin(locks::run(folder.path(), &mut table)).await?;
     }
+    if options.parts.contains(&Part::Promotion) {
+        promotion::run(options.n_samples, &disk, &mut table).await?;
+    }
     writeln!(out, "\n{table}")?;
     writeln!(out, "machine afterwards\n{}", Machine::measure()?)?;
     writeln!(out, "took {:.0} s", begun.elapsed().as_secs_f64())?;
@@ -172,6 +179,6 @@ async fn one(
         Part::Rolling => rolling::run(env, table, out).await,
         Part::ColdStart => cold_start::run(env, table, out).await,
         Part::Throughput => throughput::run(env, disk, table, out).await,
-        Part::Etcd | Part::Scale | Part::Locks => Ok(()),
+        Part::Etcd | Part::Scale | Part::Locks | Part::Promotion => Ok(()),
     }
 }

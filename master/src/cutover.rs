@@ -7,6 +7,7 @@ mod completion;
 mod driver;
 mod evaluation;
 mod handover;
+mod primaries;
 mod problem;
 pub(crate) mod proxies;
 pub(crate) mod requests;

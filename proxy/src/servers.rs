@@ -38,8 +38,7 @@ impl Servers {
 
     /// `host:port`.
     pub(crate) fn address(&self, side: Side) -> String {
-        let DbConfig { host, port, .. } = self.config(side);
-        if host.contains(':') && !host.starts_with('[') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        self.config(side).address()
     }
 
     /// The source and the target. A certificate is verified as the task verifies it.

@@ -4,6 +4,7 @@ pub mod dmctl;
 mod fake_worker;
 mod membership;
 mod repair;
+pub mod replica_set;
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,6 @@
 //! How to reach a database (`from` of a source, `target-database` of a task), resolved.
 
+pub mod addresses;
 mod external;
 pub mod raw;
 
@@ -12,6 +13,7 @@ pub use self::external::{AllowedPasswords, ExternalPassword};
 /// A resolved connection description. The password is decrypted; `Debug` does not show it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DbConfig {
+    /// One host, or several addresses: see [`Self::servers`].
     pub host: String,
     pub port: u16,
     pub user: String,

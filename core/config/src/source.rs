@@ -111,6 +111,10 @@ impl SourceConfig {
         };
         let from = source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
         source.read_replica = ReadReplica::check(raw.read_replica.unwrap_or_default(), &from)?;
+        if from.has_several_addresses() && !source.enable_gtid {
+            let problem = "several addresses need GTIDs: `enable-gtid: true`, and on MySQL gtid_mode=ON".to_owned();
+            return Err(Error::Database { key: "from", problem });
+        }
         check_relay_start(&source)?;
         parse_relay_dir(&source.relay_dir)?;
         event_filter::EventFilter::compile(&source.filters, CaseSensitivity::of_flag(source.case_sensitive))?;

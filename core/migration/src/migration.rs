@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_config::task::throttle::Throttle;
+use dm_config::{
+    source::ReadReplica,
+    task::throttle::{Replica, Throttle},
+};
 use dm_model::{SourceId, TableName, error::Report};
 use dm_rules::{
     CaseSensitivity,
@@ -58,6 +61,7 @@ pub struct Source {
     pub id: String,
     pub url: DatabaseUrl,
     pub enable_gtid: bool,
+    pub(crate) read_replica: Option<ReadReplica>,
     pub(crate) block_allow_list: block_allow::Rule,
     pub(crate) routes: Vec<route::Rule>,
     allowed: BlockAllowList,
@@ -99,6 +103,26 @@ impl Migration {
             arguments,
             selection,
         })
+    }
+
+    /// Takes the values of `--read-replica`, `host:port[,validate]`: none, or one for each source in their order.
+    ///
+    /// # Errors
+    /// [`BAD_OPTION`].
+    pub fn set_read_replicas(&mut self, values: &[String]) -> Result<(), Report> {
+        let invalid = || {
+            refusal(BAD_OPTION, "--read-replica takes HOST:PORT or HOST:PORT,validate, once for each source")
+                .with_workaround("Write it as --read-replica db2:3306. The login is that of the source URL.")
+        };
+        if !values.is_empty() && values.len() != self.sources.len() {
+            return Err(invalid());
+        }
+        for (source, value) in self.sources.iter_mut().zip(values) {
+            let address = value.strip_suffix(",validate");
+            let Replica { host, port } = Replica::parse(address.unwrap_or(value)).map_err(|_| invalid())?;
+            source.read_replica = Some(ReadReplica { host, port, validate: address.is_some() });
+        }
+        Ok(())
     }
 
     /// Whether several sources or tables may share a target table.
@@ -162,11 +186,13 @@ impl Source {
     fn new(id: String, url: DatabaseUrl, selection: &Selection, target: &DatabaseUrl) -> Result<Self, Report> {
         let database = url.database.as_deref();
         database.map(wildcard).transpose()?;
+        // A source file with several addresses is invalid without it.
+        let enable_gtid = url.host.contains(',');
         let block_allow_list = selection.block_allow_list(database);
         let routes = selection.routes(database, target.database.as_deref());
         let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive).map_err(bad_rule)?;
         let router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
-        Ok(Self { id, url, enable_gtid: false, block_allow_list, routes, allowed, router })
+        Ok(Self { id, url, enable_gtid, read_replica: None, block_allow_list, routes, allowed, router })
     }
 
     /// Whether this table of the source is migrated.

@@ -62,6 +62,12 @@ fn pasted_and_encoded_passwords_arrive_unchanged() {
 }
 
 #[test]
+fn urls_may_have_several_hosts() {
+    let subtask = subtask("u@a,[::1]:3307/shop u@b:4000,c:4000");
+    assert_eq!([subtask.from.address(), subtask.target.address()], ["a:3306,[::1]:3307", "b:4000,c:4000"]);
+}
+
+#[test]
 fn ssl_modes_without_files_still_encrypt() {
     let tls =
         |mode| subtask(&format!("u@a?ssl-mode={mode} u@b")).from.tls.map(|it| (it.skip_verify, it.verify_identity));

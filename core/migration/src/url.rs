@@ -6,7 +6,7 @@
 
 use dm_config::{
     SourceConfig,
-    db::{ExternalPassword, Password},
+    db::{DbConfig, ExternalPassword, Password, addresses},
 };
 use percent_encoding::percent_decode_str;
 
@@ -21,7 +21,7 @@ pub struct DatabaseUrl {
     /// The parameter `password-env` or `password-file`.
     pub external_password: Option<ExternalPassword>,
     pub(crate) enable_cleartext_plugin: bool,
-    /// Without the brackets of an IPv6 address.
+    /// Without the brackets of an IPv6 address. Several addresses stay as they were written.
     pub host: String,
     pub port: u16,
     /// A name, or in a source URL a wildcard pattern.
@@ -44,7 +44,10 @@ impl DatabaseUrl {
         let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let (host, port) = host_and_port(address)?;
+        let (host, port) = match addresses::parse(address, SourceConfig::DEFAULT_PORT)?[..] {
+            [only] => only,
+            _ => (address, SourceConfig::DEFAULT_PORT),
+        };
         if user.is_empty() {
             return Err("has no user");
         }
@@ -87,28 +90,12 @@ impl DatabaseUrl {
 
     /// `host:port`.
     pub fn address(&self) -> String {
-        let Self { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        DbConfig { host: self.host.clone(), port: self.port, ..DbConfig::default() }.address()
     }
 }
 
 fn decode(text: &str) -> Result<String, &'static str> {
     percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "has a `%` that must be written as %25")
-}
-
-fn host_and_port(address: &str) -> Result<(&str, u16), &'static str> {
-    let (host, port) = match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some(parts) => parts,
-        None => address.split_at(address.find(':').unwrap_or(address.len())),
-    };
-    if host.is_empty() || !host.chars().all(|c| c.is_alphanumeric() || "-._:".contains(c)) {
-        return Err("has no valid host");
-    }
-    if port.is_empty() {
-        return Ok((host, SourceConfig::DEFAULT_PORT));
-    }
-    let port = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-    Ok((host, port.ok_or("has a port that is not a number from 1 to 65535")?))
 }
 
 fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {

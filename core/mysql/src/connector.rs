@@ -93,10 +93,12 @@ impl Connector {
         self.inner.connect_timeout
     }
 
-    /// Connects and sets the session up. Fails after the connect timeout at the latest.
+    /// Connects and sets the session up. Fails after the connect timeout at the latest, which begins when one of several
+    /// addresses has been [chosen](crate::addresses::locate).
     pub async fn connect(&self) -> Result<Conn> {
-        let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*self.inner;
-        match tokio::time::timeout(*connect_timeout, self.connect_and_set_up()).await {
+        let located = self.located().await?;
+        let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*located.inner;
+        match tokio::time::timeout(*connect_timeout, located.connect_and_set_up()).await {
             Ok(connected) => connected,
             Err(_) => {
                 Err(Error::ConnectTimeout { host: host.clone(), port: *port, seconds: connect_timeout.as_secs() })
@@ -110,7 +112,18 @@ impl Connector {
         session_setup::statements(*purpose, product, *foreign_keys, &config.session)
     }
 
-    async fn connect_and_set_up(&self) -> Result<Conn> {
+    /// The same with only the address to use now.
+    pub(crate) async fn located(&self) -> Result<Self> {
+        if !self.config().has_several_addresses() {
+            return Ok(self.clone());
+        }
+        let server = Box::pin(crate::addresses::locate(self.config())).await?;
+        let opts = OptsBuilder::from_opts(self.inner.opts.clone()).ip_or_hostname(&server.host).tcp_port(server.port);
+        Ok(self.changed(|inner| (inner.opts, inner.config) = (opts.into(), server)))
+    }
+
+    /// For a single address, and without a time limit.
+    pub(crate) async fn connect_and_set_up(&self) -> Result<Conn> {
         let failed =
             |source| Error::Connect { host: self.inner.config.host.clone(), port: self.inner.config.port, source };
         if let Some(given) = &self.inner.config.tls {

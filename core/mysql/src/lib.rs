@@ -4,6 +4,7 @@
 //! An [`Error`] has the server's number and DM's code; [`error_number`] decides which errors may be retried. The crate
 //! decodes no rows, and knows none of DM's own tables: those are in dm-store.
 
+pub mod addresses;
 pub mod catalog;
 pub mod connector;
 pub mod error;

@@ -237,7 +237,8 @@ async fn look_at_target(
     wanted: Vec<TableName>,
     steps: &Steps,
 ) -> Result<GatheredTarget, Error> {
-    let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
+    let server = dm_mysql::addresses::locate_target(&subtask.target).await?;
+    let mut conn = Connector::new(&server, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
     let account = probe::account(&mut conn).await?;

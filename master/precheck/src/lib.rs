@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use dm_config::{SubtaskConfig, TaskConfig, Warning};
 use dm_model::error::Scope;
+use dm_mysql::addresses::AddressError;
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -158,6 +159,7 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
             | dm_mysql::Error::ConnectTimeout { .. }
             | dm_mysql::Error::Password(_)),
         ) => Err(Unreachable { scope, error }),
+        Unseen::Failed(error) if error.downcast_ref::<AddressError>().is_some() => Err(Unreachable { scope, error }),
         unseen => Ok(unseen),
     };
     let Both { source, target } = seen;

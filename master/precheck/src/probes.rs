@@ -3,6 +3,8 @@
 //!
 //! `has_dump` and `has_load` mean that the task copies existing rows, and `has_sync` that it replicates the binlog.
 
+mod addresses;
+mod read_replica;
 mod target_rows;
 
 use std::collections::BTreeSet;
@@ -51,6 +53,7 @@ pub async fn of_task(
         }
     }
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
+        probes.extend(addresses::probe(&first.target).map(|probe| (probe, String::new())));
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
         let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
@@ -97,6 +100,10 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
         let desc = "check whether the source logs the changes that it replicates from other servers";
         probes.push(("log_replica_updates", "replica updates check", desc, replica_updates(subtask, source).boxed()));
     }
+    if subtask.read_replica.is_some() && (subtask.mode.has_dump() || subtask.scans_replica) {
+        let desc = "check whether rows can be read from the replica";
+        probes.push(("read_replica", "read replica check", desc, read_replica::find(subtask, source).boxed()));
+    }
     if subtask.meta.is_some() {
         let desc = "check whether the binlog can be read from `meta` on";
         probes.push(("meta_position", "meta position check", desc, meta(subtask, source).boxed()));
@@ -106,7 +113,7 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
         let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
         let (desc, check) = (
             "check whether the source allows enough connections",
-            connections(&subtask.from, n_needed, CheckState::Fail),
+            connections(subtask.copy_from(), n_needed, CheckState::Fail),
         );
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
         if let Ok(Some(filter)) = subtask.dump.filter() {
@@ -120,6 +127,7 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
         let desc = "check whether the source keeps its binlogs long enough";
         probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
     }
+    probes.extend(addresses::probe(&subtask.from));
     probes.into_iter()
 }
 
@@ -229,7 +237,7 @@ pub(super) async fn start_problem(
 }
 
 async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, filter: dm_ddl::Condition) -> Findings {
-    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let mut conn = Connector::new(subtask.copy_from(), Purpose::Check).connect().await?;
     let mut findings = Vec::new();
     for table in &source.tables {
         let error = probe::condition_error(&mut conn, &table.name, &filter).await?;

@@ -23,7 +23,7 @@ const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list
 const MAX_GRANTED_SCHEMAS: usize = 20;
 
 fn address(db: &DbConfig) -> String {
-    format!("address of db instance - {}:{}", db.host, db.port)
+    format!("address of db instance - {}", db.address())
 }
 
 /// All checks of one source, in DM's order.

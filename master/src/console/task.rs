@@ -84,7 +84,10 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
 fn setup(state: &State, task: &TaskName) -> Option<Setup> {
     let text = state.task(task)?.config.as_str();
     let (config, _) = TaskConfig::parse(text).ok()?;
-    let address = |db: &Db| db.host.iter().cloned().chain(db.port.map(|port| format!(":{port}"))).collect::<String>();
+    let address = |db: &Db| match db.port.and_then(|port| db.resolve("", port, None, None).ok()) {
+        Some(resolved) => resolved.address(),
+        None => db.host.clone().unwrap_or_default(),
+    };
     let sources = state.subtasks_of_task(task).filter_map(|subtask| {
         let (source, _) = SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
         Some((subtask.id.source.to_string(), address(&source.from)))

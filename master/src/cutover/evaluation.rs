@@ -121,7 +121,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
 fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else { return Vec::new() };
-    let target = format!("{}:{}", migration.target.host, migration.target.port);
+    let target = migration.target.address();
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);

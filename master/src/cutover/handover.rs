@@ -13,12 +13,13 @@ use dm_cutover_proof::{Drain, Effort};
 use dm_inventory::{Inventory, Result};
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
-use dm_state::record::CutoverRecord;
+use dm_state::record::{CutoverRecord, SubtaskFiles};
 use dm_write_block::Watch;
 use futures::future::try_join_all;
 
 use super::{
     evaluation::{Evaluation, LocalStatus, data, evaluate},
+    primaries::Primaries,
     problem::Problem,
     proxies,
     run::{self, PART_BYTES, Run},
@@ -43,6 +44,7 @@ pub(super) struct Prepared {
     pub(super) target: Inspector,
     drain: Drain,
     watch: Watch,
+    primaries: Primaries,
     ends: BTreeMap<SourceId, (String, Location)>,
     /// The dm-proxy processes that have their standby connections.
     proxies: BTreeSet<String>,
@@ -94,12 +96,26 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Chec
     let proxies = Box::pin(proxies::prepare(run)).await?;
     let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
     let latch = run.context.latches.take(&migration.task)?;
-    if run::files_of(run.context, &run.leading.cluster.local(), &migration.task)? != record.subtasks {
+    let files = run::files_of(run.context, &run.leading.cluster.local(), &migration.task)?;
+    let texts = |it: &SubtaskFiles| (it.source_file.clone(), it.task_file.clone());
+    if files.iter().map(texts).ne(record.subtasks.iter().map(texts)) {
         return Err(Problem::Reconfigured.into());
     }
+    let primaries = Primaries::connect(run.context, &record.subtasks).await?;
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
     let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
-    Ok(Prepared { checked, sources, target, drain, watch, ends: BTreeMap::new(), proxies, held: None, _latch: latch })
+    Ok(Prepared {
+        checked,
+        sources,
+        target,
+        drain,
+        watch,
+        primaries,
+        ends: BTreeMap::new(),
+        proxies,
+        held: None,
+        _latch: latch,
+    })
 }
 
 impl Prepared {
@@ -141,6 +157,7 @@ impl Prepared {
         let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));
         let ((), (target, target_timestamp)) =
             tokio::try_join!(verified, Box::pin(dm_reverse::target_position(&mut self.target)))?;
+        self.primaries.confirm().await?;
         if cutover.starts_reverse() && target.is_none() {
             return Err(Problem::Reconfigured.into());
         }

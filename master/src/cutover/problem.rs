@@ -20,6 +20,8 @@ pub(super) enum Problem {
     DeadTarget { target: String },
     #[error("task {task} merges {n_sources} sources, and dm-proxy moves sessions only from one server to another")]
     SeveralSources { task: String, n_sources: usize },
+    #[error("task {task} has a source or target with several addresses, and dm-proxy does not follow a failover")]
+    SeveralAddresses { task: String },
     #[error("dm-proxy {name} cannot prepare its sessions: {reason}")]
     ProxyUnprepared { name: String, reason: String },
     #[error("sessions that could not move were closed: {sessions}")]
@@ -39,6 +41,9 @@ impl Coded for Problem {
             Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
             Self::SeveralSources { .. } => {
                 (61901, "Cut over without a proxy, and move the traffic with --switch-command.")
+            }
+            Self::SeveralAddresses { .. } => {
+                (61866, "Leave one address in each `host`, with `dmctl operate-source update` or `dmctl update-task`.")
             }
             Self::ProxyUnprepared { .. } => {
                 (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")

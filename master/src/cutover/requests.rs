@@ -31,7 +31,7 @@ use super::{
     completion::VALIDATION,
     driver,
     evaluation::{LocalStatus, data, evaluate},
-    run, status, way_back,
+    primaries, run, status, way_back,
 };
 use crate::{
     api::{ApiError, StateView},
@@ -55,7 +55,8 @@ pub(crate) async fn check(
     let state = leading.read().await?;
     let task = existing_task(&state, &request.task)?;
     let (options, progress) = (options(request.options.unwrap_or_default())?, watch::Sender::default());
-    let migration = run::migration(context, &task, &run::files_of(context, &state, &task)?, options, progress.clone())?;
+    let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
+    let migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
         dm_cutover_proof::request_round(&migration).await.map_err(failed)?;
@@ -99,9 +100,9 @@ pub(crate) async fn start(
     };
     let opposite = reverse_name(task.as_str());
     let opposite = TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
-    let subtasks = run::files_of(context, &state, &task)?;
+    let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
     let target = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?.target;
-    let target_address = format!("{}:{}", target.host, target.port);
+    let target_address = dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
     let begin = BeginCutover { task, opposite, term: leading.token.term, options, subtasks, target_address };
     leading.propose(Command::BeginCutover(begin)).await?;
     answer(context, leading, &request.task)

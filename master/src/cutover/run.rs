@@ -52,7 +52,7 @@ pub(super) fn files_of(
         let from = config_of(context, state, &subtask.id)?.from;
         Ok(SubtaskFiles {
             source: source.id.clone(),
-            address: format!("{}:{}", from.host, from.port),
+            address: from.address(),
             source_file: source.config.clone(),
             task_file: subtask.config.clone(),
         })
@@ -60,7 +60,7 @@ pub(super) fn files_of(
     files.collect()
 }
 
-/// Resolves stored files, which outlive the task.
+/// Resolves stored files, which outlive the task. A source keeps only its [pinned](super::primaries::pin) address.
 pub(super) fn migration(
     context: &Context,
     task: &TaskName,
@@ -69,12 +69,14 @@ pub(super) fn migration(
     progress: watch::Sender<String>,
 ) -> std::result::Result<Migration, Error> {
     let mut subtasks = Vec::new();
-    for SubtaskFiles { source_file, task_file, .. } in files {
+    for SubtaskFiles { source_file, task_file, address, .. } in files {
         let (config, source) = (TaskConfig::parse(task_file.as_str())?.0, SourceConfig::parse(source_file.as_str())?.0);
         if !config.mode.has_target() {
             return Err(Error::NoTarget { task: task.to_string() });
         }
-        subtasks.push(SubtaskConfig::resolve(&config, &source, context.secret_key.as_ref())?);
+        let mut subtask = SubtaskConfig::resolve(&config, &source, context.secret_key.as_ref())?;
+        subtask.from = subtask.from.server_at(address).unwrap_or(subtask.from);
+        subtasks.push(subtask);
     }
     Ok(Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?)
 }

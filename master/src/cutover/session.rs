@@ -56,7 +56,7 @@ pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Pro
 }
 
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
-    let address = format!("{}:{}", server.host, server.port);
+    let address = server.address();
     run.migration.say(format!("a connection to {address}"));
     let mut session = Box::pin(Inspector::connect(server)).await?;
     let cluster = run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();

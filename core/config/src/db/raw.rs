@@ -15,7 +15,8 @@ use crate::{Error, SecretKey, secret, timezone::TimeZone};
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Db {
-    /// The server's host name or IP address. Required.
+    /// The server's host name or IP address. A list such as `db1,db2:3307` names a source's primary and its replicas, or
+    /// several tidb-servers of a target. Required.
     pub host: Option<String>,
     /// The server's TCP port. Default: 3306 for a source, 4000 for a target.
     pub port: Option<u16>,
@@ -130,6 +131,13 @@ impl Db {
     ) -> Result<DbConfig, Error> {
         let host =
             self.host.clone().filter(|host| !host.is_empty()).ok_or_else(|| problem(section, "`host` is required"))?;
+        let port = self.port.unwrap_or(default_port);
+        let (host, port) = match super::addresses::parse(&host, port).as_deref() {
+            Ok(&[(host, port)]) => (host.to_owned(), port),
+            Err(text) if host.contains(',') => return Err(problem(section, &format!("the list in `host` {text}"))),
+            // A single host may be an IPv6 address without brackets.
+            Ok(_) | Err(_) => (host.clone(), port),
+        };
         let mut session: BTreeMap<String, String> = BTreeMap::new();
         for (name, value) in self.session.iter().flatten() {
             let value = value.clone().unwrap_or_default();
@@ -146,7 +154,7 @@ impl Db {
         let given = self.password.clone().unwrap_or_default();
         let config = DbConfig {
             host,
-            port: self.port.unwrap_or(default_port),
+            port,
             user: self.user.clone().filter(|user| !user.is_empty()).unwrap_or_else(|| "root".to_owned()),
             password: Password(secret::decrypt_or_plain(key, &given)),
             external_password: self.external_password().map_err(|text| problem(section, text))?,

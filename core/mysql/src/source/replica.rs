@@ -41,9 +41,10 @@ pub struct Replica {
 impl Connector {
     /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the connect timeout.
     pub async fn replica(&self, silence: Duration) -> Result<Replica> {
-        let (host, port) = (self.config().host.clone(), self.config().port);
+        let located = self.located().await?;
+        let (host, port) = (located.config().host.clone(), located.config().port);
         let limit = self.connect_timeout();
-        let connected = tokio::time::timeout(limit, Replica::connect(self, silence)).await;
+        let connected = tokio::time::timeout(limit, Replica::connect(&located, silence)).await;
         match connected {
             Ok(connected) => connected,
             Err(_) => Err(Error::ConnectTimeout { host, port, seconds: limit.as_secs() }),

@@ -34,16 +34,33 @@ pub struct Channel {
     pub delay_seconds: u64,
     /// The name and value of each `Replicate_…` column that is not empty.
     pub filters: Vec<(String, String)>,
+    /// Neither of its threads runs or tries to connect.
+    is_stopped: bool,
     received: BinlogPosition,
     applied: BinlogPosition,
 }
 
+/// The state of a server's replication channels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replication {
+    None,
+    Stopped,
+    /// A thread runs, or tries to connect.
+    Running,
+}
+
 /// Whether a replication channel is configured. If the user may not list the channels, only running ones count.
 pub(crate) async fn is_replica(conn: &mut Conn, facts: &ServerFacts) -> Result<bool> {
-    match channels(conn, facts).await? {
-        Some(channels) => Ok(!channels.is_empty()),
-        None => has_running_applier(conn).await,
-    }
+    Ok(replication(conn, facts).await? != Replication::None)
+}
+
+pub(crate) async fn replication(conn: &mut Conn, facts: &ServerFacts) -> Result<Replication> {
+    Ok(match channels(conn, facts).await? {
+        Some(channels) if channels.is_empty() => Replication::None,
+        Some(channels) if channels.iter().all(|it| it.is_stopped) => Replication::Stopped,
+        None if !has_running_applier(conn).await? => Replication::None,
+        Some(_) | None => Replication::Running,
+    })
 }
 
 /// `None`: the server is no replica, or has applied everything that it had received when this was called.
@@ -101,6 +118,7 @@ impl Channel {
         (!text("Channel_Name").starts_with("group_replication_")).then(|| Self {
             primary: format!("{}:{}", text("Master_Host"), text("Master_Port")),
             is_running: text("Slave_IO_Running") == "Yes" && text("Slave_SQL_Running") == "Yes",
+            is_stopped: text("Slave_IO_Running") == "No" && text("Slave_SQL_Running") == "No",
             seconds_behind: number("Seconds_Behind_Master"),
             delay_seconds: number("SQL_Delay"),
             filters: filters.map(|name| (name.to_string(), text(&name))).filter(|it| !it.1.is_empty()).collect(),

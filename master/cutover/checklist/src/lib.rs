@@ -93,11 +93,8 @@ pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[A
 
 /// The shell command that runs scripts in the target, from the folder in which dmctl saves them.
 fn script_command(migration: &Migration, scripts: &[&str]) -> String {
-    let client = format!(
-        "mysql --binary-mode -h {} -P {} -u root -p",
-        shell_word(&migration.target.host),
-        migration.target.port
-    );
+    let server = &migration.target.servers()[0];
+    let client = format!("mysql --binary-mode -h {} -P {} -u root -p", shell_word(&server.host), server.port);
     let files: Vec<String> =
         scripts.iter().map(|it| shell_word(&format!("{}-{it}.sql", migration.task)).to_string()).collect();
     match files.as_slice() {

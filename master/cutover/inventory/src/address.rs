@@ -9,9 +9,8 @@ use dm_config::db::DbConfig;
 pub struct Address(String);
 
 impl Address {
-    pub(crate) fn of(DbConfig { host, port, .. }: &DbConfig) -> Self {
-        let host = host.replace(char::is_control, " ");
-        Self(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    pub(crate) fn of(db: &DbConfig) -> Self {
+        Self(db.address().replace(char::is_control, " "))
     }
 
     /// A finding's command: the comment `-- on HOST:PORT`, and one statement a line. Empty without statements.

@@ -131,7 +131,8 @@ fn masked_secrets_are_restored_only_for_the_same_target() {
 fn a_source_keeps_the_keys_that_its_object_lacks() {
     let file = "source-id: 01\nserver-id: 7\ncase-sensitive: true\nchecker: {backoff-max: 9s, backoff-factor: 1.5}\n\
         filters: [{schema-pattern: 007, events: [delete], action: Ignore}]\n\
-        from: {host: h, port: 1, user: u, password: 00123, session: {a: b}, security: {ssl-skip-verify: true}}";
+        enable-gtid: true\n\
+        from: {host: 'h,i:2', port: 1, user: u, password: 00123, session: {a: b}, security: {ssl-skip-verify: true}}";
     let parse = |file: &str| SourceConfig::parse(file).unwrap().0;
     let object = mask(source::from_config(&parse(file)));
     assert_eq!(parse(&source::update_file(file, object).unwrap()), parse(file));
@@ -161,4 +162,19 @@ fn an_update_sets_keeps_and_replaces_an_external_password() {
         let from = dm_config::SourceConfig::parse(&file).unwrap().0.from;
         assert_eq!([from.password, from.password_env, from.password_file].map(Option::unwrap_or_default), expected);
     }
+}
+
+#[test]
+fn an_update_keeps_the_read_replica_unless_it_names_another() {
+    let mut object = json!({"source_name": "s", "host": "a", "port": 3307, "user": "u"});
+    object["read_replica"] = json!({"host": "b", "validate": true});
+    let file = source::to_file(&object).unwrap();
+    let mut updated = |replica| {
+        object["read_replica"] = replica;
+        let file = source::update_file(&file, object.clone()).unwrap();
+        source::from_config(&dm_config::SourceConfig::parse(&file).unwrap().0)["read_replica"].clone()
+    };
+    assert_eq!(updated(json!(null)), json!({"host": "b", "port": 3307, "validate": true}));
+    assert_eq!(updated(json!({"host": "c", "port": 1})), json!({"host": "c", "port": 1, "validate": false}));
+    assert_eq!(updated(json!({"host": ""})), json!(null));
 }

@@ -121,8 +121,7 @@ async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &Subtask
         let here = stored_epoch(context, &SubtaskConfig { target: own.target.clone(), ..other.clone() }).await?;
         Ok(here.is_some() && here == stored_epoch(context, other).await?)
     };
-    (&own.target.host, own.target.port) == (&other.target.host, other.target.port)
-        || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
+    own.target.shares_address(&other.target) || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
 }
 
 /// The target may ignore case.

@@ -71,8 +71,8 @@ async fn add_subtask(
     let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } = records.to_message();
     report.caveats.extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
     let (from, target) = (&records.config.from, &records.config.target);
-    let address = format!("{}:{}", from.host, from.port);
-    report.target = format!("{}:{}", target.host, target.port);
+    let address = from.address();
+    report.target = target.address();
     let scans = tables.iter().filter(|it| it.compared_at.is_some());
     let scanned: BTreeSet<String> = scans.map(|it| it.replica.as_ref().unwrap_or(&address).clone()).collect();
     report.caveats.extend(scanned.iter().filter(|it| **it != address).map(|replica| {

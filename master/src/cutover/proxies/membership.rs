@@ -98,5 +98,9 @@ fn servers(context: &Context, state: &State, tasks: [&TaskName; 2]) -> Result<Op
         run::migration(context, task, &files, Options::default(), watch::Sender::default()).map_err(rejected)?.target;
     let [files] = <[_; 1]>::try_from(files)
         .map_err(|all| refused(Problem::SeveralSources { task: task.to_string(), n_sources: all.len() }))?;
-    Ok(Some(Direction { task: task.clone(), files, target_address: format!("{}:{}", target.host, target.port) }))
+    let source = dm_config::SourceConfig::parse(files.source_file.as_str()).and_then(|it| it.0.database(None));
+    if target.has_several_addresses() || source.is_ok_and(|it| it.has_several_addresses()) {
+        return Err(refused(Problem::SeveralAddresses { task: task.to_string() }));
+    }
+    Ok(Some(Direction { task: task.clone(), files, target_address: target.address() }))
 }

@@ -6,7 +6,7 @@ use dm_model::{
     Location, Pauses,
     error::{Chain, Retry},
 };
-use dm_mysql::{Connector, Purpose, facts, schema};
+use dm_mysql::{Connector, Purpose, addresses, facts, schema};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
@@ -37,17 +37,20 @@ pub(crate) async fn run(shared: &Shared, stop: &CancellationToken) {
                 shared.state.send_replace(State::default());
                 return pending().await;
             };
+            // The writer reports the error.
+            let in_use = addresses::locate(&settings.db).await.ok().map(|server| server.address());
             tokio::select! {
-                never = Box::pin(keep_writing(shared, settings)) => never,
-                never = Box::pin(keep_purging(shared, settings)) => never,
-                never = Box::pin(keep_polling(shared, settings)) => never,
+                never = Box::pin(keep_writing(shared, settings)) => match never {},
+                never = Box::pin(keep_purging(shared, settings)) => match never {},
+                never = Box::pin(keep_polling(shared, settings)) => match never {},
+                () = Box::pin(addresses::moved(&settings.db, in_use.as_deref())) => {}
             }
         };
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             _ = desired.changed() => {}
-            _never = serve => {}
+            () = serve => {}
         }
         close(shared).await;
     }

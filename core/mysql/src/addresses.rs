@@ -1,0 +1,107 @@
+//! Finds the server to use among several addresses: the primary of a replica set, or a tidb-server (ADR 86).
+//!
+//! Every [`Connector`] calls [`locate`]. Whoever keeps connections for long starts over when [`moved`] returns. Whether the
+//! server continues the history that the target has is not decided here, but by `gtid_check`, as for a single address.
+//! A database with a single address is never contacted by this module.
+
+mod choice;
+mod error;
+mod survey;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use dm_config::db::DbConfig;
+use tokio::time::{Instant, sleep_until};
+
+pub use self::{error::AddressError, survey::Survey};
+use crate::{Connector, Purpose, Result, facts};
+
+/// The time between two polls of the servers.
+const PERIOD: Duration = Duration::from_millis(500);
+/// How long new connections rely on a poll. It covers two polls that wait for a silent server.
+const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
+
+/// `db` with only the address to use now.
+///
+/// # Errors
+/// An [`AddressError`], or the error of a login if no server accepts it.
+pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
+    if !db.has_several_addresses() {
+        return Ok(db.clone());
+    }
+    let known = choices().get(&db.address()).and_then(|(_, address)| db.server_at(address.as_ref()?));
+    if let Some(server) = known {
+        return Ok(server);
+    }
+    let (mut survey, asked_at) = (Survey::new(db), Instant::now());
+    survey.poll().await;
+    if matches!(survey.choose(None), Err(AddressError::NoPrimary { .. })) {
+        survey.wait_for_slow_servers().await;
+    }
+    let server = survey.choose(None).map_err(|error| survey.into_login_error().unwrap_or_else(|| error.into()))?;
+    remember(db, asked_at, Some(server.address()));
+    Ok(server)
+}
+
+/// As [`locate`], for a target.
+///
+/// # Errors
+/// Also if there are several addresses and the server is no TiDB.
+pub async fn locate_target(db: &DbConfig) -> Result<DbConfig> {
+    match locate(db).await {
+        Ok(server) if db.has_several_addresses() => {
+            let mut conn = Box::pin(Connector::new(&server, Purpose::Check).connect()).await?;
+            let limit = Connector::CONNECT_TIMEOUT;
+            let found = tokio::time::timeout(limit, facts(&mut conn)).await;
+            if found.map_err(|_| crate::Error::Timeout { seconds: limit.as_secs() })??.is_tidb {
+                return Ok(server);
+            }
+        }
+        Err(error) if matches!(error.downcast_ref(), Some(AddressError::SeveralPrimaries { .. })) => {}
+        located => return located,
+    }
+    Err(AddressError::NotTidb { addresses: db.address() }.into())
+}
+
+/// Returns when the address `in_use` must be left, because another is right or the servers conflict; without `in_use`,
+/// when one can be used. While there is no primary, the address in use stays right.
+pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
+    if !db.has_several_addresses() {
+        return std::future::pending().await;
+    }
+    let mut survey = Survey::new(db);
+    loop {
+        let asked_at = Instant::now();
+        survey.poll().await;
+        let chosen = match survey.choose(in_use) {
+            Err(AddressError::NoPrimary { .. }) => in_use.map(str::to_owned),
+            chosen => chosen.ok().map(|server| server.address()),
+        };
+        remember(db, asked_at, chosen.clone());
+        if chosen.as_deref() != in_use {
+            return;
+        }
+        sleep_until(asked_at + PERIOD).await;
+    }
+}
+
+/// For each list of addresses: when its latest poll in this process began, and the address that it chose.
+type Choices = BTreeMap<String, (Instant, Option<String>)>;
+
+fn choices() -> MutexGuard<'static, Choices> {
+    static CHOICES: Mutex<Choices> = Mutex::new(BTreeMap::new());
+    let mut choices = CHOICES.lock().unwrap_or_else(PoisonError::into_inner);
+    choices.retain(|_, (asked_at, _)| asked_at.elapsed() < CHOICE_LIFETIME);
+    choices
+}
+
+fn remember(db: &DbConfig, asked_at: Instant, address: Option<String>) {
+    let (list, mut choices) = (db.address(), choices());
+    if choices.get(&list).is_none_or(|(latest, _)| *latest <= asked_at) {
+        choices.insert(list, (asked_at, address));
+    }
+}

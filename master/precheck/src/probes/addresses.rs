@@ -1,0 +1,59 @@
+//! Checks that each of several addresses could take over (ADR 86).
+
+use dm_config::db::DbConfig;
+use dm_model::error::Chain;
+use dm_mysql::{Connector, Purpose, ServerFacts, binlog_gap::BinlogSettings, facts};
+use futures::future::join_all;
+
+use super::Findings;
+use crate::verdict::Finding;
+
+pub(super) fn probe(db: &DbConfig) -> Option<super::Probe<'_>> {
+    let desc = "check whether each address could take over";
+    db.has_several_addresses().then(|| ("server_id", "addresses check", desc, Box::pin(check(db)) as _))
+}
+
+async fn check(db: &DbConfig) -> Findings {
+    let (servers, mut findings, mut seen) = (db.servers(), Vec::new(), Vec::<(String, ServerFacts)>::new());
+    let answers = join_all(servers.iter().map(inspect)).await;
+    for (address, answer) in servers.iter().map(DbConfig::address).zip(answers) {
+        match answer {
+            Err(error) => findings.push(Finding::warn(format!("not checked ({address}): {}", Chain(&error)))),
+            Ok((facts, _)) if facts.is_tidb => {}
+            Ok((facts, problem)) => {
+                findings.extend(problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))));
+                // MariaDB servers with one ID assign the same GTIDs to different transactions.
+                let twin =
+                    seen.iter().find(|(_, it)| it.server_id == facts.server_id && it.identity() != facts.identity());
+                findings.extend(twin.map(|(other, _)| {
+                    Finding::fail(format!(
+                        "{other} and {address} have the same server_id. List only a primary and its replicas"
+                    ))
+                }));
+                seen.push((address, facts));
+            }
+        }
+    }
+    Ok(findings)
+}
+
+async fn inspect(server: &DbConfig) -> dm_mysql::Result<(ServerFacts, Option<String>)> {
+    let mut conn = Connector::new(server, Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let needs = [
+        ("log_bin=ON", facts.log_bin),
+        ("gtid_mode=ON", facts.has_gtid()),
+        ("binlog_format=ROW", facts.binlog_format.eq_ignore_ascii_case("ROW")),
+    ];
+    let problem = match needs.into_iter().find(|(_, is_met)| !is_met) {
+        _ if facts.is_tidb => None,
+        Some((setting, _)) => Some(format!("it needs {setting}")),
+        None => BinlogSettings::read(&mut conn, &facts)
+            .await?
+            .replica_gap(&mut conn, &facts)
+            .await?
+            .map(|it| it.to_string()),
+    };
+    let _closed = conn.disconnect().await;
+    Ok((facts, problem))
+}

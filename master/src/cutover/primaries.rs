@@ -1,0 +1,41 @@
+//! Binds a cutover to the primaries of sources with several addresses (ADR 86).
+//!
+//! The record stores their addresses, so the block, the proof, the undo and the reverse task reach the same servers under
+//! any leader. A promotion before the commit point fails the cutover.
+
+use dm_config::{SourceConfig, db::DbConfig};
+use dm_mysql::addresses::{Survey, locate};
+use dm_state::record::SubtaskFiles;
+use futures::future::try_join_all;
+
+use crate::{context::Context, error::Error};
+
+/// Connections to all addresses of each source, and the address of its primary.
+pub(super) struct Primaries(Vec<(Survey, String)>);
+
+/// Replaces each list of addresses by that of the confirmed primary.
+pub(super) async fn pin(context: &Context, mut subtasks: Vec<SubtaskFiles>) -> Result<Vec<SubtaskFiles>, Error> {
+    for files in &mut subtasks {
+        files.address = locate(&database(context, files)?).await?.address();
+    }
+    Primaries::connect(context, &subtasks).await?;
+    Ok(subtasks)
+}
+
+impl Primaries {
+    /// Connects and confirms. `subtasks` are the result of [`pin`].
+    pub(super) async fn connect(context: &Context, subtasks: &[SubtaskFiles]) -> Result<Self, Error> {
+        let surveys = subtasks.iter().map(|it| Ok((Survey::new(&database(context, it)?), it.address.clone())));
+        let mut primaries = Self(surveys.collect::<Result<_, Error>>()?);
+        primaries.confirm().await?;
+        Ok(primaries)
+    }
+
+    pub(super) async fn confirm(&mut self) -> dm_mysql::Result<()> {
+        try_join_all(self.0.iter_mut().map(|(survey, address)| survey.confirm_primary(address))).await.map(drop)
+    }
+}
+
+fn database(context: &Context, files: &SubtaskFiles) -> Result<DbConfig, Error> {
+    Ok(SourceConfig::parse(files.source_file.as_str())?.0.database(context.secret_key.as_ref())?)
+}
