@@ -1,6 +1,6 @@
 //! Writes the commented source and task files of a migration. Values are written as JSON, which is valid YAML.
 
-use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
+use dm_config::{SourceConfig, TaskConfig, db::raw::Db, source::ReadReplica};
 use serde_json::{Value, json};
 
 use crate::{
@@ -50,13 +50,26 @@ pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
     let ((key, old), (_, new)) = (connection_of(stored)?, connection_of(fresh)?);
     let Db { host, port, max_allowed_packet, session, .. } = old.clone();
     let updated = Db { host, port, max_allowed_packet, session, ..new };
-    if updated == old {
-        return None;
-    }
-    let mut lines = stored.split_inclusive('\n');
+    (updated != old).then(|| with_section(stored, key, &json!(updated)))
+}
+
+/// A `stored` source file with the `read-replica` of `source`. `None` if that is the same, or if `source` has none.
+pub fn with_read_replica_of(stored: &str, source: &Source) -> Option<String> {
+    let (old, new) = (SourceConfig::parse(stored).ok()?.0.read_replica, source.read_replica.as_ref()?);
+    (old.as_ref() != Some(new)).then(|| with_section(stored, "read-replica", &json!(new)))
+}
+
+/// `file` with another value of a top-level key, which is appended if it is missing.
+fn with_section(file: &str, key: &str, value: &Value) -> String {
+    let mut lines = file.lines().map(|line| format!("{line}\n"));
     let before: String = lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
     let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#'])).collect();
-    Some(format!("{before}{key}:\n{}\n{after}", mapping(&json!(updated), 1)))
+    format!("{before}{key}:\n{}\n{after}", mapping(value, 1))
+}
+
+fn read_replica(replica: Option<&ReadReplica>) -> String {
+    let comment = "# The copy reads rows from this replica, and with `validate` so do validation's scans.";
+    replica.map(|it| format!("{comment}\nread-replica:\n{}\n", mapping(&json!(it), 1))).unwrap_or_default()
 }
 
 fn connection_of(file: &str) -> Option<(&'static str, Db)> {
@@ -70,9 +83,10 @@ fn source(source: &Source, passwords: Passwords) -> String {
          source-id: {id}\n\n\
          # Replicate by GTID instead of by binlog position. dmctl migrate turns this on if the server has GTIDs.\n\
          enable-gtid: {gtid}\n\n\
-         from:\n{from}",
+         {replica}from:\n{from}",
         id = json!(source.id),
         gtid = source.enable_gtid,
+        replica = read_replica(source.read_replica.as_ref()),
         from = connection(&source.url, passwords),
     )
 }

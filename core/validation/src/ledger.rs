@@ -58,6 +58,11 @@ impl Ledger {
         self.n_attempts.get(name).is_some_and(|n_attempts| *n_attempts > MAX_INTERRUPTIONS)
     }
 
+    /// Whether a scan of the table has begun, and none has finished since.
+    pub fn has_unfinished_scan(&self, name: &TableName) -> bool {
+        self.n_attempts.contains_key(name) || self.tables.get(name).is_some_and(|table| table.cursor.is_some())
+    }
+
     /// Takes the current source tables with their targets. Returns the tables that no longer exist.
     pub fn set_tables(&mut self, routes: BTreeMap<TableName, TableName>) -> Vec<TableName> {
         let mut former = std::mem::take(&mut self.tables);
@@ -104,8 +109,16 @@ impl Ledger {
         *self.n_attempts.entry(name.clone()).or_default() += 1;
         if table.cursor.is_none() {
             (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) = (0, Some(now), None);
+            table.scan_replica = None;
         }
         table.cursor.clone()
+    }
+
+    /// The scan that has just begun or resumed reads the replica at `address`.
+    pub fn note_replica(&mut self, name: &TableName, address: String) {
+        if let Some(table) = self.tables.get_mut(name) {
+            table.scan_replica = Some(address);
+        }
     }
 
     /// All chunks up to `cursor` are compared. The last of them had `n_rows` source rows.
@@ -124,6 +137,7 @@ impl Ledger {
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) = (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
                 table.other_writer = table.scan_other_writer.take();
+                table.replica = table.scan_replica.take();
             }
         });
     }

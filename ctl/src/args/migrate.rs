@@ -15,6 +15,8 @@ const EXAMPLES: &str = "Examples:
   dmctl migrate mysql://app@db1 mysql://app@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
   # Copy at most 20 MiB per second, and wait for a replica of the target
   dmctl migrate mysql://app@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB --replicas db3:3306
+  # Copy and validate the rows of a replica, and read the binlog of its primary
+  dmctl migrate mysql://app@db1/shop mysql://root@tidb:4000 --read-replica db1-replica:3306,validate
   # Connect to the source with TLS
   dmctl migrate 'mysql://app@db1/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem' mysql://root@tidb:4000
   # Read a rotating password from a file
@@ -42,6 +44,9 @@ pub(crate) struct MigrateArgs {
     /// Merge shards: `PATTERN=database.table`, or `PATTERN=database.*` to keep the table names; may be repeated
     #[arg(long, value_name = "RULE")]
     pub(crate) merge: Vec<String>,
+    /// Copy the rows from this replica of the source; with `,validate`, validation scans it too; once for each source
+    #[arg(long, value_name = "HOST:PORT[,validate]")]
+    pub(crate) read_replica: Vec<String>,
     /// Exit after the copy instead of replicating
     #[arg(long)]
     pub(crate) copy_only: bool,

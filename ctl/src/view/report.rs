@@ -81,7 +81,8 @@ fn counts(tables: &[ReportedTable]) -> String {
 
 fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
     let sources = report.sources.iter().map(|it| {
-        [&it.source, &it.address, &it.mode, &it.validator_binlog, &it.validator_binlog_gtid].map(String::clone)
+        [&it.source, &it.address, &it.scanned.join(", "), &it.mode, &it.validator_binlog, &it.validator_binlog_gtid]
+            .map(String::clone)
     });
     let tables = report.tables.iter().map(|it| {
         let rows = if it.compared_at.is_empty() { String::new() } else { HumanCount(it.rows).to_string() };
@@ -99,7 +100,7 @@ fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
         .flat_map(|it| it.notes.iter().map(move |note| format!("{} on {}: {note}", it.src_table, it.source)));
     let caveats = report.caveats.iter().chain([&report.msg]).filter(|it| !it.is_empty()).cloned();
     [
-        markup.table("Sources", ["SOURCE", "ADDRESS", "MODE", "POSITION", "GTID SET"], sources),
+        markup.table("Sources", ["SOURCE", "ADDRESS", "SCANNED SERVER", "MODE", "POSITION", "GTID SET"], sources),
         markup.table(
             "Tables",
             ["SOURCE", "TABLE", "TARGET TABLE", "RESULT", "ROWS", "SCANNED", "POSITION", "DIFFERENCES"],

@@ -27,7 +27,7 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
     let (mut holders, mut findings) = (BTreeMap::new(), BTreeMap::new());
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
-        let mut server = Inspector::connect(&subtask.from).await?;
+        let mut server = Inspector::connect(subtask.copy_from()).await?;
         for table in &source.tables {
             let Some((at, column)) = counter(table, target).filter(|(at, _)| n_shards.get(at) > Some(&1)) else {
                 continue;

@@ -30,7 +30,7 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
     let mut ranges: BTreeMap<(&TableName, String), Vec<ShardRange>> = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
-        let mut server = Inspector::connect(&subtask.from).await?;
+        let mut server = Inspector::connect(subtask.copy_from()).await?;
         for table in &source.tables {
             let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
             if !merged.contains(at) {

@@ -14,7 +14,7 @@ pub(super) async fn follow(
     config: &SubtaskConfig,
     cell: &StatusCell,
 ) -> Infallible {
-    let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync)).then_some(&config.from);
+    let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync)).then_some(config.copy_from());
     let mut settings = Default::default();
     loop {
         let file = desired.borrow_and_update().task_yaml.clone();

@@ -7,7 +7,7 @@ use dm_config::task::throttle;
 use dm_cutover::rollback_plan::reverse_name;
 use dm_migration::{
     Migration, Passwords,
-    files::{arguments_of, with_login_of},
+    files::{arguments_of, with_login_of, with_read_replica_of},
     start::Start,
 };
 use dm_proto::pb::{
@@ -123,7 +123,7 @@ async fn start_task(master: &mut Master, request: StartTaskRequest) -> Result<St
     rpc(master.start_task(request).await)
 }
 
-/// Passes on users, passwords and certificates that have changed since the last run. Returns the new task file, if any.
+/// Passes on users, passwords, certificates and replicas that have changed since the last run. Returns the new task file, if any.
 pub(super) async fn update_logins(
     master: &mut Master,
     migration: &Migration,
@@ -132,7 +132,9 @@ pub(super) async fn update_logins(
     let files = migration.files(Passwords::Include);
     let updated = |stored: Option<&String>, fresh: &str| inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh));
     for (source, fresh) in migration.sources.iter().zip(&files.sources) {
-        if let Some(file) = updated(stored.sources.get(&source.id), fresh)? {
+        let stored = stored.sources.get(&source.id);
+        let with_replica = stored.and_then(|file| with_read_replica_of(file, source));
+        if let Some(file) = updated(with_replica.as_ref().or(stored), fresh)?.or(with_replica) {
             operate_sources(master, SourceOp::UpdateSource, vec![file]).await?;
         }
     }

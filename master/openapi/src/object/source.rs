@@ -17,6 +17,7 @@ pub fn from_config(source: &SourceConfig) -> Value {
         "enable": source.enable,
         "enable_gtid": source.enable_gtid,
         "flavor": source.flavor.map(flavor_name),
+        "read_replica": source.read_replica,
         "purge": {
             "interval": source.purge.interval_s,
             "expires": source.purge.expires_h,
@@ -51,6 +52,10 @@ pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
         object["password"] = MASK.into();
     }
     let shown = from_config(&stored);
+    // Clients of the original DM do not know this field.
+    if object["read_replica"].is_null() {
+        object["read_replica"] = shown["read_replica"].clone();
+    }
     // Tasks may depend on the relay log, so its omitted fields keep their values.
     let mut relay = shown["relay_config"].clone();
     overlay(&mut relay, &without_nulls(object["relay_config"].take()));
@@ -88,7 +93,7 @@ pub(crate) fn flavor_name(flavor: Flavor) -> &'static str {
 }
 
 fn keys_of_object(object: &Value) -> Result<Value, Error> {
-    let (purge, relay) = (&object["purge"], &object["relay_config"]);
+    let (purge, relay, replica) = (&object["purge"], &object["relay_config"], &object["read_replica"]);
     if text(&relay["relay_dir"]).contains(MASK) {
         return Err(Error::MaskedSecret);
     }
@@ -105,6 +110,8 @@ fn keys_of_object(object: &Value) -> Result<Value, Error> {
         "relay-binlog-gtid": given("relay_binlog_gtid"),
         "relay-dir": given("relay_dir"),
         "from": connection::to_section(object),
+        "read-replica": (!text(&replica["host"]).is_empty())
+            .then(|| json!({"host": replica["host"], "port": replica["port"], "validate": replica["validate"]})),
         "purge": {
             "interval": unless("interval", 3600),
             "expires": unless("expires", 0),

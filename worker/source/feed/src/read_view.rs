@@ -8,6 +8,7 @@
 //! interval without commits.
 
 mod error;
+mod on_replica;
 pub mod prepared_xa;
 mod read_lock;
 
@@ -43,6 +44,9 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
 /// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
 /// `LOCK TABLES` names. `show` receives what the lock waits for, and `None` at the end. Cancel safe.
+///
+/// With a `read-replica`, the readers and locks are on the replica. The location is still one in the primary's binlog,
+/// at or after its end at the call.
 pub async fn open(
     source: &Source,
     n: usize,
@@ -50,9 +54,14 @@ pub async fn open(
     tables: &[TableName],
     show: &(dyn Fn(Option<String>) + Sync),
 ) -> Result<ReadView, Error> {
-    let mut lock = ReadLock::new(&source.connector, consistency, tables, show);
+    let mut lock = ReadLock::new(&source.rows, consistency, tables, show);
     loop {
-        if let Some(view) = Box::pin(try_open(source, n, consistency, &lock)).await? {
+        let opened = if source.has_replica {
+            Box::pin(on_replica::try_open(source, n, consistency, tables, &lock)).await?
+        } else {
+            Box::pin(try_open(&source.connector, &source.facts, n, consistency, &lock)).await?
+        };
+        if let Some(view) = opened {
             return Ok(view);
         }
         lock.back_off().await;
@@ -61,12 +70,12 @@ pub async fn open(
 
 /// `None`: the source is busy.
 async fn try_open(
-    source: &Source,
+    source: &Connector,
+    facts: &ServerFacts,
     n: usize,
     consistency: SnapshotConsistency,
     lock: &ReadLock<'_>,
 ) -> Result<Option<ReadView>, Error> {
-    let Source { connector: source, facts, .. } = source;
     let mut readers = Vec::with_capacity(n);
     for _ in 0..n.max(1) {
         readers.push(reader(source).await?);
@@ -87,11 +96,7 @@ async fn try_open(
             }
         }
     }
-    for reader in &mut readers {
-        // A transaction from an earlier try would be ended while the lock is held, and would wait for it: in a session
-        // that must write to the binlog, the savepoint has something to commit.
-        reader.query_drop("ROLLBACK").await.map_err(Error::Read)?;
-    }
+    roll_back(&mut readers).await?;
     let location = match lock.acquire(&mut readers[0], &server).await? {
         LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, facts).await {
             Err(error) if error.retry() == Retry::Backoff => {
@@ -159,6 +164,12 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
     Ok(conn)
 }
 
+/// Ends the transactions of an earlier try, which the next one would commit. In a session that must write to the binlog,
+/// the savepoint has something to commit: that would wait for our lock, and must not reach the binlog of a replica.
+async fn roll_back(readers: &mut [Conn]) -> Result<(), Error> {
+    try_join_all(readers.iter_mut().map(|conn| conn.query_drop("ROLLBACK"))).await.map(drop).map_err(Error::Read)
+}
+
 /// All at once, because the source may be locked meanwhile.
 async fn begin(readers: &mut [Conn]) -> Result<(), Error> {
     try_join_all(readers.iter_mut().map(begin_one)).await.map(drop).map_err(Error::Read)
@@ -196,6 +207,7 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
 async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
     for _ in 0..TRIES {
+        roll_back(readers).await?;
         if !begin_between_xa_commits(readers).await? {
             continue;
         }

@@ -118,7 +118,7 @@ impl<'a> ReadLock<'a> {
 
     /// Shows in the status what the copy waits for.
     pub(super) fn show(&self, blocked_on: String) {
-        info!(blocked_on, "the copy waits to lock the source");
+        info!(blocked_on, "the copy waits for a read view");
         (self.show)(Some(blocked_on));
     }
 
