@@ -5,6 +5,7 @@
 //! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
 //! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).
 
+pub(crate) mod addresses;
 mod gap_watch;
 mod ignored_columns;
 pub mod paused;
@@ -42,20 +43,6 @@ const TARGET_SILENT: Code = Code::new(
     "The task reconnects automatically. If the error persists, check the target and any proxy or load balancer in front of it.",
 );
 
-/// One part of a subtask's work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unit {
-    Copy,
-    Replicate,
-}
-
-/// The units of a task mode, in order.
-fn units(mode: TaskMode) -> Vec<Unit> {
-    let copy = mode.has_load().then_some(Unit::Copy);
-    let replicate = mode.has_sync().then_some(Unit::Replicate);
-    copy.into_iter().chain(replicate).collect()
-}
-
 /// Runs the units of a subtask one after the other.
 pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
     let resolved = match ResolvedSubtask::of(&context.assignment, &context.secret_key) {
@@ -67,7 +54,7 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
     tokio::select! {
         biased;
         never = limits => match never {},
-        end = Box::pin(run_resolved(&context, &resolved, &stop)) => end,
+        end = Box::pin(addresses::run(&context, &resolved, &stop)) => end,
     }
 }
 
@@ -154,20 +141,18 @@ async fn run_units(
     resolved: &ResolvedSubtask,
     stop: &Stop,
 ) -> Result<UnitEnd, EarlyEnd> {
-    for unit in units(ownership.config.mode) {
-        match unit {
-            Unit::Copy => Box::pin(dm_copy::run(&mut ownership, stop)).await?,
-            Unit::Replicate => {
-                let _validator = validation::spawn(&ownership, inbox);
-                let replicate = |stop| {
-                    Box::pin(async move { Box::pin(dm_syncer::run(ownership, &dm_copy::SingleTables, &stop)).await })
-                };
-                return gap_watch::guard(resolved, stop, replicate).await;
-            }
-        }
+    let copier = dm_copy::Copier::new(&ownership);
+    if ownership.config.mode.has_load() {
+        Box::pin(copier.begin(&mut ownership, stop)).await?;
         dm_subtask::fail_point::pass("unit-change");
     }
-    Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
+    if !ownership.config.mode.has_sync() {
+        return Ok(Box::pin(validation::compare_copy(&ownership, stop)).await);
+    }
+    let mut validator = None;
+    let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
+    let replicate = |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });
+    gap_watch::guard(resolved, stop, replicate).await
 }
 
 #[cfg(test)]
@@ -180,12 +165,5 @@ mod tests {
         assert_eq!(after(&[1; 5]), MAX_LOST);
         assert_eq!(after(&[86_400; 100]), 1);
         assert_eq!(after(&[1, 1, 1, 86_400, 1]), 2);
-    }
-
-    #[test]
-    fn a_mode_is_a_list_of_units() {
-        assert_eq!(units(TaskMode::All), [Unit::Copy, Unit::Replicate]);
-        assert_eq!(units(TaskMode::Full), [Unit::Copy]);
-        assert_eq!(units(TaskMode::Incremental), [Unit::Replicate]);
     }
 }

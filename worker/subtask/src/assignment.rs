@@ -98,6 +98,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time
+    /// once more.
+    pub fn start_time_note(&self) -> Option<String> {
+        self.start_time.as_ref().map(|text| format!("{} {text}", self.created))
+    }
+
     /// The ids of all pending binlog operators and table commands. The supervisor compares them to detect changes.
     pub fn operator_ids(&self) -> Vec<u64> {
         self.operators

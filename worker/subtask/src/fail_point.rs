@@ -4,7 +4,7 @@
 pub use dm_store::fail_point::pass;
 
 /// In the order in which a subtask passes them.
-pub const POINTS: [&str; 22] = [
+pub const POINTS: [&str; 27] = [
     // the takeover is complete, and nothing else was done
     "taken-over",
     // the full copy: it has a view of the source, has created a target table, has stored the plan
@@ -26,13 +26,20 @@ pub const POINTS: [&str; 22] = [
     // a table's indexes are recorded and not yet dropped; they are built, and still recorded
     "indexes-recorded",
     "indexes-built",
-    // the copy is complete, but its position is not yet in the progress rows; then replication begins
+    // the first round is over, but its position is not yet in the progress rows; then replication begins
     "copy-complete",
     "unit-change",
     // replication: its start location is stored, the source has answered, the engine is notified of a commit
     "begin",
     "stream",
     "ack",
+    // a later round: its view is open; the stream is closed there; that position is stored; the chunks are written
+    "round-view",
+    "round-reached",
+    "round-stored",
+    "round-end",
+    // `table copy` has emptied the target and stored an unplanned chunk
+    "table-copy-prepared",
     // an applier has finished its work and is about to close its connection
     "drained",
     // before and after a heartbeat

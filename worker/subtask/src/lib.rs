@@ -16,6 +16,6 @@ pub mod log_field;
 pub mod ownership;
 pub mod schema_defaults;
 pub mod status;
-pub mod table_snapshot;
+
 pub mod target;
 pub mod validation;

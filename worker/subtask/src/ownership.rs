@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_config::{SubtaskConfig, subtask::Rules};
-use dm_copy_plan::overlap_filter::Copied;
+
 use dm_feed::Source;
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{Location, Pauses, error::Retry};
@@ -45,22 +45,20 @@ pub struct Ownership {
     /// Those of [`StreamId::CONTROL`]; none before a table first needs them.
     pub control_rows: Vec<ProgressRow>,
     pub translator: Arc<Translator>,
-    /// What a complete full copy has left in the target; `None` when there was none.
+    /// `None` if the task has no full copy.
     pub copy: Option<FullCopy>,
     pub validator: dm_validator::Handle,
 }
 
-/// What replication has to know of a complete full copy: where to begin, and which changes the copy has already.
+/// What replication and validation have to know of the full copy.
 #[derive(Debug)]
 pub struct FullCopy {
-    /// The oldest snapshot position at which rows were read. The progress rows have it too, unless they were further
-    /// on. Empty only where the source has no binlog (mode `full`).
+    /// The position of its first view. Empty only where the source has no binlog (mode `full`).
     pub location: Location,
-    /// The binlog positions at which the tables were read, so that earlier changes can be skipped. Its per-table
-    /// filters are empty once replication has passed them all.
-    pub copied: Copied,
-    /// The copy was completed in this run, so replication has not begun yet.
+    /// The copy was incomplete when this ownership began.
     pub is_fresh: bool,
+    /// Rows or indexes are still missing. Replication runs the remaining rounds.
+    pub is_running: bool,
 }
 
 impl Ownership {

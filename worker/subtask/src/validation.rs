@@ -18,6 +18,7 @@ pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
         replication,
         relay: ownership.context.cell.relay().clone(),
         limiter,
+        headroom: ownership.context.cell.throttle().headroom.clone(),
     }
 }
 

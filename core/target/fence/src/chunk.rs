@@ -46,13 +46,43 @@ pub struct ChunkRow {
     pub n_duplicates: u64,
     /// The copy has stopped at a duplicate key in this chunk.
     pub has_collided: bool,
+    /// The target already has the keys of this range, and replication maintains them. The copy overwrites the rows.
+    pub is_replicated: bool,
     /// The position of the view the chunk was read at; `None` while planned.
     pub snapshot: Option<Location>,
     /// Identity of the server that the position belongs to; empty while planned.
     pub server: String,
 }
 
+/// What the target holds of a table whose copy begins again. Replication skips all its row changes in either case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    Empty,
+    /// Rows that the copy must delete first.
+    Stale,
+}
+
 impl ChunkRow {
+    /// The only chunk of a table that has yet to be split. Stale rows are stored like an interrupted chunk without a key
+    /// at which to resume.
+    pub fn unplanned(table: TableName, restart: Restart) -> Self {
+        Self {
+            table,
+            chunk: 0,
+            lower_key: None,
+            upper_key: None,
+            last_key: None,
+            state: if restart == Restart::Stale { ChunkState::Copying } else { ChunkState::Planned },
+            n_rows: 0,
+            n_bytes: 0,
+            n_duplicates: 0,
+            has_collided: false,
+            is_replicated: false,
+            snapshot: None,
+            server: String::new(),
+        }
+    }
+
     /// Sums [`n_duplicates`](Self::n_duplicates) for each source table that has any.
     pub fn duplicates<'a>(chunks: impl IntoIterator<Item = &'a Self>) -> BTreeMap<TableName, u64> {
         let mut sums = BTreeMap::new();

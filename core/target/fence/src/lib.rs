@@ -22,7 +22,7 @@ pub mod takeover;
 pub mod verdict;
 
 pub use acknowledged::{Acknowledged, ComparisonMark, LostCommit};
-pub use chunk::{ChunkRow, ChunkState};
+pub use chunk::{ChunkRow, ChunkState, Restart};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use existence::Existence;

@@ -14,10 +14,14 @@ impl StreamId {
     pub const MAIN: Self = Self(0);
     /// At most these run at one time. Their progress rows stay, and are reset when they get other tables.
     pub const CATCH_UP: [Self; 2] = [Self(1), Self(2)];
-    /// Copies a single table.
+    /// Prepares the copy of a single table.
     pub const TABLE_COPY: Self = Self(3);
     /// Reads no binlog. Its progress rows fence the moves of tables between streams, and the DDL of merged tables.
     pub const CONTROL: Self = Self(4);
+    /// Reads no binlog. Its progress rows fence the chunks that are copied once replication has begun.
+    pub const COPY: Self = Self(5);
+    /// Reads no binlog. Its progress rows fence the builds of deferred indexes.
+    pub const INDEXES: Self = Self(6);
 }
 
 impl fmt::Display for StreamId {

@@ -44,20 +44,14 @@ impl Bound {
         }
         if literals.is_empty() { Err(Error::Bound) } else { Ok(Self { literals }) }
     }
+}
 
-    /// The order of two keys of a table whose [`Order`](super::Order) is not `Server`.
-    pub(super) fn compare(&self, other: &LiteralRow) -> Ordering {
-        for (ours, theirs) in self.literals.iter().zip(other.iter()) {
-            let order = match (integer(ours), integer(theirs)) {
-                (Some(ours), Some(theirs)) => ours.cmp(&theirs),
-                // Byte order is correct here: dates have a fixed width, and hex digits sort like the bytes they encode.
-                _ => content(ours).cmp(content(theirs)),
-            };
-            if order != Ordering::Equal {
-                return order;
-            }
-        }
-        Ordering::Equal
+/// The order of two literals of a column whose order DM knows.
+pub(crate) fn compare_literals(one: &[u8], other: &[u8]) -> Ordering {
+    match (integer(one), integer(other)) {
+        (Some(one), Some(other)) => one.cmp(&other),
+        // Byte order is correct here: dates have a fixed width, and hex digits sort like the bytes they encode.
+        _ => content(one).cmp(content(other)),
     }
 }
 

@@ -26,8 +26,7 @@ pub enum DuplicateAction {
 pub struct RowOrigins {
     /// The target table already had rows when the copy was planned, and the task may replace them.
     pub has_older_rows: bool,
-    /// Some rows were copied from an earlier snapshot, and their key values may have moved since. See
-    /// [`must_replace`](super::snapshot_positions::must_replace).
+    /// Some rows were copied from an earlier snapshot, and no binlog has updated them since.
     pub has_earlier_snapshot: bool,
     /// Querying this source cannot detect every collision: rows may collide with those of another source, or in a
     /// unique key that only the target has.

@@ -1,21 +1,22 @@
 //! The progress of the full copy: an in-memory image of the target's `dm_snapshot_chunk`, which the caller reads and
 //! writes.
 //!
-//! Each row describes a chunk. The ledger computes what is left to copy, splits partially copied chunks, and records
-//! each chunk's snapshot position.
+//! Each row describes a chunk. The ledger computes what is left to copy, splits partially copied chunks, and
+//! determines which key ranges the target has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dm_fence::{ChunkRow, ChunkState};
-use dm_model::{Location, TableName};
+use dm_fence::{ChunkRow, ChunkState, Restart};
+use dm_model::TableName;
 
 use super::{
     Chunk,
     bound::Bound,
-    timeline::{Rank, SnapshotPosition, Timeline, Unordered},
+    coverage::{Coverage, Unfinished},
+    position::SnapshotPosition,
 };
 
-/// The stored chunks of a table do not form a valid plan: there is a gap, or a bound cannot be decoded.
+/// The stored chunks of a table do not form a valid plan: a bound cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dm_snapshot_chunk holds a plan of {table} that has no order")]
 pub struct CorruptPlan {
@@ -107,14 +108,14 @@ impl Ledger {
     /// Whether the table must be copied again, because a partially copied chunk has no last key to resume from, or
     /// because only some [shares](is_extra_share) of its scan are done.
     pub fn must_begin_again(&self, table: &TableName) -> bool {
-        self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none())
+        self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none() && !row.is_replicated)
             || (self.chunks(table).any(is_extra_share) && self.is_partially_copied(table) && !self.is_done(table))
     }
 
     /// A row to store so that the table [must begin again](Self::must_begin_again), whoever continues the copy.
     pub fn row_to_begin_again(&self, table: &TableName) -> Option<ChunkRow> {
         let copied = self.chunks(table).find(|row| row.state != ChunkState::Planned)?;
-        Some(ChunkRow { state: ChunkState::Copying, last_key: None, ..copied.clone() })
+        Some(ChunkRow { state: ChunkState::Copying, last_key: None, is_replicated: false, ..copied.clone() })
     }
 
     /// The number of rows that were written for a table. The target contains at most this many of them, since others
@@ -162,58 +163,87 @@ impl Ledger {
                 }
             }
         }
+        // Interrupted chunks come first, so that the covered ranges stay few.
+        jobs.sort_by_key(|job| job.split_from.is_none());
         Ok(jobs)
     }
 
-    /// The snapshot positions of what is in the target: changes after the oldest one have to be replicated.
-    pub fn timeline(&self) -> Result<Timeline, Unordered> {
-        self.timeline_of(|_| true)
+    /// The position of the first view from which rows were read, and whether there were others.
+    pub fn oldest_position(&self) -> Option<(SnapshotPosition, bool)> {
+        let rows = self.tables.values().flat_map(BTreeMap::values);
+        let mut positions = rows.filter_map(|row| Some((&row.server, row.snapshot.as_ref()?)));
+        let own = |(server, location): (&String, &dm_model::Location)| SnapshotPosition {
+            server: server.clone(),
+            location: location.clone(),
+        };
+        let (mut oldest, mut has_others) = (own(positions.next()?), false);
+        for (server, location) in positions {
+            has_others |= !oldest.is_at(server, location);
+            if !oldest.is_reached(server, location) {
+                oldest = own((server, location));
+            }
+        }
+        Some((oldest, has_others))
     }
 
-    /// As [`timeline`](Self::timeline), for some tables.
-    pub(crate) fn timeline_of(&self, is_meant: impl Fn(&TableName) -> bool) -> Result<Timeline, Unordered> {
-        let rows = self.tables.iter().filter(|(table, _)| is_meant(table)).flat_map(|(_, rows)| rows.values());
-        let mut snapshot_positions: Vec<(&str, &Location)> = Vec::new();
-        for row in rows.filter(|row| row.state != ChunkState::Planned) {
-            let snapshot_position = row.snapshot.as_ref().map(|location| (row.server.as_str(), location));
-            snapshot_positions
-                .extend(snapshot_position.filter(|snapshot_position| !snapshot_positions.contains(snapshot_position)));
-        }
-        Timeline::new(snapshot_positions.into_iter().map(|(server, location)| snapshot_position(server, location)))
+    /// The tables that have chunks left to copy.
+    pub fn unfinished(&self) -> impl Iterator<Item = &TableName> {
+        self.tables().filter(|table| !self.is_done(table))
     }
 
-    /// The chunks of a completely copied table in key order, each with its upper bound and the rank of its snapshot
-    /// position in `timeline`.
-    pub fn copied(&self, table: &TableName, timeline: &Timeline) -> Result<Vec<(Option<Bound>, Rank)>, CorruptPlan> {
-        let corrupt = || CorruptPlan { table: table.clone() };
-        // Skip empty ranges, which share their lower bound with the next chunk. One is left if a worker crashed after
-        // writing a chunk's last row but before marking the chunk as done.
-        let has_keys = |row: &&ChunkRow| row.lower_key.is_none() || row.lower_key != row.upper_key;
-        let with_keys = || self.chunks(table).filter(has_keys).filter(|row| !is_extra_share(row));
-        let by_lower: BTreeMap<Option<&[u8]>, &ChunkRow> =
-            with_keys().map(|row| (row.lower_key.as_deref(), row)).collect();
-        let mut chunks = Vec::with_capacity(by_lower.len());
-        let mut lower: Option<&[u8]> = None;
-        loop {
-            if chunks.len() >= by_lower.len() {
-                // The table has no chunks, or its last chunk has an upper bound.
-                break;
-            }
-            let row = by_lower.get(&lower).ok_or_else(corrupt)?;
-            let read =
-                row.snapshot.as_ref().map(|location| snapshot_position(&row.server, location)).ok_or_else(corrupt)?;
-            let rank = timeline.rank_of(&read).ok_or_else(corrupt)?;
-            let upper = row.upper_key.as_deref();
-            chunks.push((upper.map(Bound::decode).transpose().map_err(|_| corrupt())?, rank));
-            if upper.is_none() {
-                break;
-            }
-            lower = upper;
+    /// Whether the table has a single chunk, which is not begun.
+    pub fn is_unplanned(&self, table: &TableName) -> bool {
+        self.chunks(table).map(|row| row.state).eq([ChunkState::Planned])
+    }
+
+    /// What the target holds of each unfinished table.
+    ///
+    /// # Errors
+    /// A stored bound is corrupt.
+    pub fn coverage(&self) -> Result<Unfinished, CorruptPlan> {
+        self.unfinished().map(|table| Ok((table.clone(), self.coverage_of(table)?))).collect()
+    }
+
+    fn coverage_of(&self, table: &TableName) -> Result<Coverage, CorruptPlan> {
+        if self.must_begin_again(table) {
+            return Ok(Coverage::Restart(Restart::Stale));
         }
-        if chunks.len() != with_keys().count() {
-            return Err(corrupt());
+        // Bounds cannot be sorted here, but adjacent chunks share one. An empty range would hide its successor.
+        let mut covered = self.to_overwrite(table)?;
+        covered.retain(|row| row.is_replicated && (row.lower_key.is_none() || row.lower_key != row.upper_key));
+        let ends: BTreeSet<_> = covered.iter().filter_map(|row| row.upper_key.as_ref()).collect();
+        let mut by_lower: BTreeMap<_, _> =
+            covered.iter().filter_map(|row| Some((row.lower_key.as_ref()?, row))).collect();
+        let mut ranges = Vec::new();
+        for first in covered.iter().filter(|row| row.lower_key.as_ref().is_none_or(|it| !ends.contains(it))) {
+            let mut last = first;
+            while let Some(next) = last.upper_key.as_ref().and_then(|it| by_lower.remove(it)) {
+                last = next;
+            }
+            ranges.push(Chunk { lower: bounds(first)?.lower, upper: bounds(last)?.upper });
         }
-        Ok(chunks)
+        Ok(if ranges.is_empty() { Coverage::Restart(Restart::Empty) } else { Coverage::Ranges(ranges) })
+    }
+
+    /// A plan that reads the whole table again without changing its coverage.
+    ///
+    /// # Errors
+    /// A stored bound is corrupt.
+    pub fn to_overwrite(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
+        let new = ChunkRow::unplanned(table.clone(), Restart::Empty);
+        if self.is_done(table) {
+            return Ok(vec![ChunkRow { is_replicated: true, ..new }]);
+        }
+        let done = self.chunks(table).filter(|row| row.state == ChunkState::Done).cloned();
+        let others = self.jobs(table)?.into_iter().flat_map(|job| job.split_from.into_iter().chain([job.row]));
+        let reset = |ChunkRow { chunk, lower_key, upper_key, state, is_replicated, .. }| ChunkRow {
+            chunk,
+            lower_key,
+            upper_key,
+            is_replicated: is_replicated || state == ChunkState::Done,
+            ..new.clone()
+        };
+        Ok(done.chain(others).map(reset).collect())
     }
 
     pub fn counts(&self) -> Counts {
@@ -261,25 +291,13 @@ pub fn is_extra_share(row: &ChunkRow) -> bool {
     row.chunk > 0 && row.lower_key.is_none() && row.upper_key.is_none()
 }
 
-fn snapshot_position(server: &str, location: &Location) -> SnapshotPosition {
-    SnapshotPosition { server: server.to_owned(), location: location.clone() }
-}
-
 /// The initial `dm_snapshot_chunk` rows for a table's chunks.
 pub fn planned(table: &TableName, chunks: &[Chunk]) -> Vec<ChunkRow> {
     let rows = chunks.iter().zip(0..).map(|(chunk, number)| ChunkRow {
-        table: table.clone(),
         chunk: number,
         lower_key: chunk.lower.as_ref().map(Bound::encode),
         upper_key: chunk.upper.as_ref().map(Bound::encode),
-        last_key: None,
-        state: ChunkState::Planned,
-        n_rows: 0,
-        n_bytes: 0,
-        n_duplicates: 0,
-        has_collided: false,
-        snapshot: None,
-        server: String::new(),
+        ..ChunkRow::unplanned(table.clone(), Restart::Empty)
     });
     rows.collect()
 }

@@ -1,5 +1,5 @@
 //! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them, and determines which
-//! binlog changes the copied rows already contain.
+//! binlog changes a partially copied table needs.
 //!
 //! The crate does no I/O: it returns statements and takes their results. A table's *plan*, its list of chunks, depends
 //! only on its definition and these results, so it can be recomputed until it is stored.
@@ -8,41 +8,32 @@
 //! exactly one chunk. The last one only contains rows that were added after planning.
 //!
 //! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records finished
-//! chunks. Chunks may be read at different binlog positions. The [`timeline`] orders these, so that the
-//! [`overlap_filter`] can skip the changes that a chunk already contains:
+//! chunks. Replication applies only the changes within their [`coverage`]:
 //!
 //! ```
-//! use dm_model::{BinlogPosition, Location};
-//! use dm_copy_plan::timeline::{ChangePosition, SnapshotPosition, Timeline, Unordered};
+//! use dm_copy_plan::{bound::Bound, coverage::Coverage, from_bounds, ledger::{Ledger, planned}};
+//! use dm_model::TableName;
 //!
-//! let at = |offset| Location::new(BinlogPosition::new("bin.000001", offset), None);
-//! let [first, second] = [100, 900].map(|offset| SnapshotPosition { server: "a".into(), location: at(offset) });
-//! let timeline = Timeline::new([first.clone(), second.clone()])?;
-//!
-//! let change = timeline.rank(&ChangePosition { server: "a", read: &at(400), end: &at(500).position, gtid: None })?;
-//! assert!(change > timeline.rank_of(&first).unwrap(), "the first chunk needs the change");
-//! assert!(change <= timeline.rank_of(&second).unwrap(), "the second chunk contains it");
-//! # Ok::<(), Unordered>(())
+//! let (table, chunks) = (TableName::new("shop", "orders"), from_bounds(vec![Bound::of_integer(100)]));
+//! let mut rows = planned(&table, &chunks);
+//! rows[0].state = dm_fence::ChunkState::Done;
+//! assert_eq!(Ledger::new(rows).coverage().unwrap()[&table], Coverage::Ranges(chunks[..1].to_vec()));
 //! ```
 
 pub mod bound;
 pub mod copy;
+pub mod coverage;
 pub mod dump;
 pub mod duplicates;
-pub mod fk_group;
 pub mod ledger;
-pub mod overlap_filter;
+pub mod order;
+pub mod position;
 pub mod probe;
 pub mod ranges;
 pub mod revision;
 pub mod secondary_indexes;
 mod select;
-pub mod snapshot_positions;
-pub mod table_filter;
 mod text_protocol;
-pub mod timeline;
-
-use std::collections::BTreeSet;
 
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
 use dm_row::mapping::{self, index_columns};
@@ -124,25 +115,6 @@ impl ChunkKey {
             not_null.then_some(Self { columns, order, index: name, is_seekable })
         })
     }
-}
-
-/// Whether a value of a unique key, in the source or the target, can move between rows of different chunks. This is
-/// impossible for a key that includes all columns of the chunk key.
-pub fn is_coupled(source: &Table, target: &Table) -> bool {
-    let Some(key) = ChunkKey::of(source) else { return false };
-    let own: BTreeSet<String> =
-        key.columns.iter().filter_map(|at| source.columns.get(*at)).map(|column| column.name.to_lowercase()).collect();
-    [source, target].iter().flat_map(|table| table.unique_keys()).any(|unique| {
-        let whole = unique.parts.iter().all(|part| part.prefix.is_none());
-        match index_columns(unique).filter(|_| whole) {
-            Some(names) => {
-                let names: BTreeSet<String> = names.iter().map(|name| name.to_lowercase()).collect();
-                !own.is_subset(&names)
-            }
-            // Expressions and prefixes cannot be evaluated here.
-            None => true,
-        }
-    })
 }
 
 fn is_integer(data_type: &DataType) -> bool {

@@ -66,6 +66,11 @@ impl SecondaryIndexes {
         Ok(Self { table_def, indexes })
     }
 
+    /// Whether a unique key finds each row while the indexes are deferred.
+    pub fn has_row_key(&self) -> bool {
+        self.table_def.identity().is_some()
+    }
+
     /// The statement that drops the deferrable indexes; `None` if there are none.
     pub fn drop_sql(&self, table: &TableName) -> Option<String> {
         let drops = Vec::from_iter(self.indexes.iter().filter(|it| it.is_deferrable).map(IndexClause::drop_clause));

@@ -75,24 +75,6 @@ fn the_key_is_the_first_unique_one_without_null() {
 }
 
 #[test]
-fn keys_whose_values_move_between_rows_couple_chunks() {
-    let is_coupled = |source, target| super::is_coupled(&table(source), &table(target));
-    const BY_ID_AND_V: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, v INT, UNIQUE (v))";
-    assert!(!is_coupled(BY_ID, BY_ID));
-    assert!(is_coupled(BY_ID_AND_V, BY_ID) && is_coupled(BY_ID, BY_ID_AND_V));
-    // More columns than the chunks' key, in any order: its values cannot be in two rows.
-    assert!(!is_coupled(BY_ID, "CREATE TABLE t (id BIGINT, v INT, PRIMARY KEY (v, ID))"));
-    assert!(
-        is_coupled(BY_ID, "CREATE TABLE t (id BIGINT PRIMARY KEY, v TEXT, UNIQUE (id, v(3)))"),
-        "not told: a prefix"
-    );
-    assert!(is_coupled(
-        "CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b))",
-        "CREATE TABLE t (a INT PRIMARY KEY, b INT)"
-    ));
-}
-
-#[test]
 fn texts_of_questions_and_chunks() {
     let copy_by_id = copy(BY_ID);
     let chunk = Chunk { lower: Some(Bound::of_integer(5)), upper: Some(Bound::of_integer(9)) };

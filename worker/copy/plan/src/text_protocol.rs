@@ -48,7 +48,7 @@ pub(super) enum TextKind {
 /// What to select for a key, so that [`key_bound`] can read it.
 pub(super) fn key_list(table: &Table, key: &ChunkKey) -> Vec<String> {
     let columns = key.columns.iter().filter_map(|index| table.columns.get(*index));
-    columns.map(|column| selected(column, TextKind::of(column, table, Dialect::MySql))).collect()
+    columns.map(|column| selected_value(table, column, TextKind::of(column, table, Dialect::MySql))).collect()
 }
 
 /// How to read a key's own columns, as literals for the source.
@@ -143,7 +143,7 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     }
 }
 
-/// Like [`selected`], for a value that is written to the target. Conversion to utf8mb4 turns unmapped bytes into `?`
+/// Like [`selected`], for a value of the target or of a bound. Conversion to utf8mb4 turns unmapped bytes into `?`
 /// and may map several codes to one character. A string that would not survive the round trip is therefore returned as
 /// raw bytes, prefixed with [`RAW_MARK`].
 pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> String {

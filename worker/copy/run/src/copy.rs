@@ -10,13 +10,14 @@
 //! taken over.
 
 mod duplicates;
+mod jobs;
 mod segments;
 mod shared_scan;
 
 mod small_chunks;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -25,7 +26,7 @@ use std::{
 use dm_copy_plan::{
     copy::{Copy, Verb},
     ledger::{ChunkJob, Ledger},
-    timeline::SnapshotPosition,
+    position::SnapshotPosition,
 };
 use dm_ddl::Condition;
 use dm_feed::read_view;
@@ -37,7 +38,6 @@ use dm_store::fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     status::{StatusCell, copy_activity::Activity},
-    table_snapshot::RowBatch,
     target::{
         refused_insert,
         writer::{WriteRefusal, Writer},
@@ -45,10 +45,10 @@ use dm_subtask::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
-use tracing::{debug, warn};
+use tracing::{debug, info};
 
-use self::small_chunks::SmallChunks;
-pub(super) use self::{duplicates::DuplicateRules, segments::SegmentQueue, shared_scan::SharedScans};
+pub(super) use self::{duplicates::DuplicateRules, jobs::Jobs, segments::SegmentQueue, shared_scan::SharedScans};
+use self::{jobs::Next, small_chunks::SmallChunks};
 use crate::{
     error::Error,
     identity,
@@ -68,6 +68,11 @@ const MAX_SHRINKS: u32 = 4;
 const KEYLESS_GRACE: Duration = Duration::from_secs(8);
 /// Transactions that are read and not yet written, for each pair of connections.
 const QUEUE: usize = 2;
+/// How often a pair checks whether the prerequisites of the next table are finished.
+const PREREQUISITE_POLL: Duration = Duration::from_millis(20);
+/// Tables that were created in the same second can swap names without a change of `create_time`. Their InnoDB ids show
+/// that, but are too slow to read for each of many small tables.
+const MAX_TABLES_CHECKED_BY_ID: usize = 20;
 
 /// How one table's rows are written.
 #[derive(Debug)]
@@ -75,7 +80,10 @@ pub(super) struct TableCopy {
     pub(super) copy: Copy,
     /// As it was in the list of tables.
     pub(super) identity: TableIdentity,
-    pub(super) verb: Verb,
+    /// The tables that must be finished first.
+    pub(super) prerequisites: Vec<TableName>,
+    /// Set if the table needs one view: the [group](dm_copy_plan::order::CopyOrder::group) that shares it.
+    pub(super) one_view: Option<TableName>,
 }
 
 /// What all pairs of connections of a round share.
@@ -93,7 +101,7 @@ pub(super) struct CopyRound {
     /// How often the transaction limits have been quartered; at most [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
     pub(super) scans: SharedScans,
-    pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
+    pub(super) jobs: Jobs,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
@@ -143,6 +151,8 @@ enum ReadEnd {
     Complete,
     /// The writer ended first.
     NotDesired,
+    /// The round is over. The connection may be in the middle of a result set.
+    Expired,
     Changed,
     Lost(mysql_async::Error),
     Failed(Error),
@@ -169,11 +179,18 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
-        let Some(job) = locked(&round.jobs).pop_front() else { break small.finish(&mut writer).await };
-        let Some(table) = round.tables.get(&job.row.table) else { continue };
-        if locked(&round.changed).contains(&job.row.table) {
-            continue;
-        }
+        let (job, table) = match round.jobs.next(&round) {
+            Next::Job(job, table) => (*job, table),
+            Next::End => break small.finish(&mut writer).await,
+            // This pair may hold the last chunks of the awaited table.
+            Next::Wait => match small.finish(&mut writer).await {
+                PairEnd::Done => {
+                    tokio::time::sleep(PREREQUISITE_POLL).await;
+                    continue;
+                }
+                end => break end,
+            },
+        };
         debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
         match chunk_pair(&round, table, job, &mut reader, &mut writer, &mut small).await {
             None => {}
@@ -194,13 +211,9 @@ async fn chunk_pair<'a>(
     writer: &mut Writer,
     small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
-    let (name, number) = (job.row.table.clone(), job.row.chunk);
-    let (tx, rx) = mpsc::channel(QUEUE);
-    let chunk = job.chunk.clone();
-    let read = pin!(
-        round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
-    );
-    transfer(round, &name, read, pin!(small.write(job, &table.copy, writer, rx))).await
+    let (name, (tx, rx), to_read) = (table.copy.mapping().source(), mpsc::channel(QUEUE), job.clone());
+    let read = pin!(round.scans.read(name, tx, |tx| read_chunk(round, table, &to_read, reader, tx)));
+    transfer(round, name, read, pin!(small.write(job, &table.copy, writer, rx))).await
 }
 
 /// Runs both halves of a chunk of table `name`. Returns `None` if the pair can continue with the next chunk.
@@ -225,10 +238,11 @@ async fn transfer(
         (WriteEnd::Left(early_end), _) => Some(PairEnd::Left(early_end)),
         (WriteEnd::TooLarge(error), _) => Some(PairEnd::TooLarge(error)),
         (WriteEnd::Drained, _) => Some(PairEnd::Drained),
+        (_, Some(ReadEnd::Expired)) => Some(PairEnd::Done),
         (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
         (_, Some(ReadEnd::Changed)) => {
-            warn!(table = %name, "the definition changed while the table was read; it is copied again");
+            info!(table = %name, "the table was altered after the view was opened; it needs the next one");
             locked(&round.changed).insert(name.clone());
             None
         }
@@ -239,14 +253,13 @@ async fn transfer(
 async fn read_chunk(
     round: &CopyRound,
     table: &TableCopy,
-    chunk: &dm_copy_plan::Chunk,
-    number: u32,
+    job: &ChunkJob,
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    let mut pages = Pages::new(&table.copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
     while let Some(sql) = pages.next_select().await {
-        let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
+        let page = read_page(round, table, (&job.row, sql), &mut pages, reader, &tx);
         let read = round.cell.copy_activity().converting(Box::pin(page)).await;
         if let Err(end) = read {
             // A SELECT that has failed keeps its metadata lock.
@@ -261,65 +274,52 @@ async fn read_chunk(
     ReadEnd::Complete
 }
 
-/// Sends the rows of one SELECT of chunk `number`, and releases the table.
+/// Sends the rows of one SELECT of a chunk, unless the table has changed since the view began. Then releases the table.
 async fn read_page(
     round: &CopyRound,
     table: &TableCopy,
-    (number, sql): (u32, Vec<u8>),
+    (chunk, sql): (&ChunkRow, Vec<u8>),
     pages: &mut Pages<'_>,
     reader: &mut Conn,
     tx: &mpsc::Sender<ChunkBatch>,
 ) -> Result<(), ReadEnd> {
-    let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
+    let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
+    let now = identity::created(reader, &chunk.table).await.map_err(ReadEnd::of)?;
+    let checks_id = round.tables.len() <= MAX_TABLES_CHECKED_BY_ID;
+    if !now.is_some_and(|now| now.may_be(&table.identity))
+        || (checks_id && !identity::has_number(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)?)
+    {
+        return Err(ReadEnd::Changed);
+    }
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {
         let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
         let (values, before) = (values(&row), open.n_bytes);
         open.add(&values, table, round.statement_bytes).map_err(failed)?;
+        if chunk.is_replicated {
+            open.delete_first(&values, &table.copy).map_err(failed)?;
+        }
         let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
         if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
-            let key = table.copy.key_of(&values).map_err(failed)?;
+            let key = table.copy.key_of(&values).map_err(failed)?.filter(|_| table.one_view.is_none());
             let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
+            let is_expired = key.is_some() && round.jobs.is_expired();
             let batch = std::mem::take(&mut open).finish(key, false);
-            if next == AfterRow::EndPage {
+            if next == AfterRow::EndPage && !is_expired {
                 break batch;
             }
             tx.send(batch).await.map_err(|_| ReadEnd::NotDesired)?;
+            if is_expired {
+                return Err(ReadEnd::Expired);
+            }
         }
     };
     answer.drop_result().await.map_err(ReadEnd::of)?;
-    let end = match ends_unchanged(table, reader).await.map_err(ReadEnd::of) {
-        Ok(true) => Ok(()),
-        Ok(false) => return Err(ReadEnd::Changed),
-        // A proxy or a watchdog sees an idle connection while the last rows are in socket buffers. All of them have
-        // arrived, so a table without a key need not start over.
-        Err(lost @ ReadEnd::Lost(_)) if table.copy.key().is_none() => {
-            if !Box::pin(is_still_unchanged(round, table)).await {
-                return Err(lost);
-            }
-            Err(lost)
-        }
-        Err(end) => return Err(end),
-    };
+    // A proxy or a watchdog may have closed the connection while the last rows were in socket buffers. They are valid.
+    let released = read_view::release(reader).await.map_err(ReadEnd::of);
     tx.send(last).await.map_err(|_| ReadEnd::NotDesired)?;
-    end
-}
-
-/// The check of [`ends_unchanged`] on a new connection. False if it fails.
-async fn is_still_unchanged(round: &CopyRound, table: &TableCopy) -> bool {
-    let Ok(mut conn) = round.duplicates.source.connect().await else { return false };
-    let now = identity::created(&mut conn, table.copy.mapping().source()).await;
-    let _closed = conn.disconnect().await;
-    matches!(now, Ok(Some(now)) if now.may_be(&table.identity))
-}
-
-/// Checks a table for the last time before its chunk counts as read: it must not have changed since the view began.
-/// Then releases it.
-async fn ends_unchanged(table: &TableCopy, reader: &mut Conn) -> Result<bool, mysql_async::Error> {
-    let now = identity::created(reader, table.copy.mapping().source()).await?;
-    read_view::release(reader).await?;
-    Ok(now.is_some_and(|now| now.may_be(&table.identity)))
+    released
 }
 
 impl ReadEnd {
@@ -337,11 +337,8 @@ impl ReadEnd {
 /// A batch that is being filled.
 #[derive(Default)]
 pub(super) struct OpenBatch {
-    /// For each finished INSERT, a WHERE condition that matches its rows by key, if the caller builds them
-    /// ([`RowBatch::conditions`]).
-    conditions: Vec<Vec<u8>>,
-    /// The WHERE condition that matches the rows of the open statement.
-    pub(super) condition: Vec<u8>,
+    /// The beginning and the WHERE condition of a DELETE for the keys of the open statement, if it overwrites rows.
+    delete: Option<(String, Vec<u8>)>,
     statements: Vec<SqlWrite>,
     /// The statement to which rows are added; empty when there is none.
     sql: Vec<u8>,
@@ -367,7 +364,7 @@ impl OpenBatch {
         }
         let before = self.sql.len();
         if self.n_rows_of_statement == 0 {
-            self.sql = table.copy.insert(table.verb);
+            self.sql = table.copy.insert(Verb::Insert);
             self.sql.reserve(statement_bytes.min(n_expected * sqlgen::MAX_ROWS));
         } else {
             self.sql.push(b',');
@@ -387,13 +384,17 @@ impl OpenBatch {
     fn close_statement(&mut self) {
         if std::mem::take(&mut self.n_rows_of_statement) > 0 {
             self.statements.push(SqlWrite::new(std::mem::take(&mut self.sql)));
-            self.conditions.push(std::mem::take(&mut self.condition));
+            if let Some((head, condition)) = self.delete.take() {
+                self.statements.insert(0, SqlWrite::new([head.into_bytes(), condition].concat()));
+            }
         }
     }
 
-    pub(super) fn into_rows(mut self) -> RowBatch {
-        self.close_statement();
-        RowBatch { inserts: self.statements, conditions: self.conditions, n_rows: self.n_rows as u64 }
+    /// Deletes the target's row with the key of the row that was just added. REPLACE could delete another shard's row
+    /// through a second unique key (exactly-once.md rule 12).
+    fn delete_first(&mut self, values: &[Option<&[u8]>], copy: &Copy) -> Result<(), dm_copy_plan::Error> {
+        let new = || (format!("DELETE FROM {} WHERE ", copy.mapping().target()), Vec::new());
+        copy.add_to_condition(values, &mut self.delete.get_or_insert_with(new).1)
     }
 
     fn finish(mut self, last_key: Option<Vec<u8>>, is_last: bool) -> ChunkBatch {

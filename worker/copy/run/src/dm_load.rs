@@ -24,9 +24,9 @@ use dm_subtask::{
 use mysql_async::Conn;
 use tracing::warn;
 
-use crate::SnapshotRun;
+use crate::Round;
 
-impl SnapshotRun<'_> {
+impl Round<'_> {
     pub(super) async fn discard_dm_load(&mut self, conn: &mut Conn) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let Some(handover) = task_fact::handover(conn, target).await? else { return Ok(()) };

@@ -101,7 +101,7 @@ async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<
     let files = resolved.config.dump.files();
     let Snapshot { mut view, databases, tables } =
         Box::pin(Snapshot::open(context, resolved, files.n_threads, options.consistency)).await?;
-    let location = view.snapshot_position.location;
+    let location = view.location;
     let estimated = tables.iter().map(|it| (it.entry.name.clone(), (it.entry.rows, it.entry.data_bytes))).collect();
     let options = CopyOptions { chunk_bytes: files.file_bytes as u64, ..options };
     let queue = Arc::new(ChunkQueue::plan(&mut view.readers[0], tables, &options, files, Arc::clone(attempt)).await?);

@@ -1,12 +1,12 @@
 //! Errors of the full copy, with the codes that operators see. Messages never contain values of rows.
 
-use dm_copy_plan::{ledger::CorruptPlan, timeline::Unordered};
+use dm_copy_plan::ledger::CorruptPlan;
 use dm_feed::{NO_BINLOG, read_view::Error as ViewError};
 use dm_model::{
-    Location, TableName,
+    TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
-use dm_mysql::{gtid_check, workaround};
+use dm_mysql::workaround;
 use dm_row::{literal, mapping};
 use dm_subtask::{
     end::{EarlyEnd, Failure},
@@ -55,7 +55,7 @@ pub const BAD_OPTION: Code = Code::new(
     "Remove it from `extra-args` in `mydumpers`; `block-allow-list` says which tables are copied.",
 );
 /// The target can keep only one of two rows.
-const COLLISION: Code = Code::new(
+pub const COLLISION: Code = Code::new(
     60823,
     Class::LoadUnit,
     Scope::Downstream,
@@ -70,6 +70,8 @@ const INDEX_BUILD: Code = Code::new(
     Level::High,
     "Fix the cause that the target reports, then `resume-task`; no row is copied again. To do without these indexes, first delete the table's row from `dm_deferred_index` in the meta schema.",
 );
+
+const COPY_AGAIN: &str = "Run `stop-task`, empty the target tables, and run `start-task --remove-meta`.";
 
 const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
 
@@ -127,24 +129,20 @@ pub enum Error {
     },
     #[error("the copy of {table} was interrupted and has to begin again, but {target} may hold rows of others")]
     CannotEmpty { table: TableName, target: TableName },
-    #[error("rows of target table {target} were read at several snapshot positions")]
-    Apart {
-        target: TableName,
-        #[source]
-        source: dm_copy_plan::snapshot_positions::NoKey,
-    },
+    #[error(
+        "an interrupted `task-mode: full` has copied rows at several binlog positions, so replication has no start"
+    )]
+    SeveralPositions,
     #[error("{table} has no key, and its target {target} holds rows already")]
     NotEmpty { table: TableName, target: TableName },
     #[error("the source has no binlog position to replicate from")]
     NoBinlog,
     #[error(transparent)]
     View(ViewError),
-    #[error("the source (now {server}) is not known to have all that was copied at {copied}")]
-    NotSeen { server: String, copied: Location },
-    #[error("the copy was read from several servers")]
-    Unordered(#[from] Unordered),
     #[error("tables of the source come and go faster than they can be listed")]
     ListMoves,
+    #[error("{table} is not copied completely and the binlog has not dropped it, but the source does not list it")]
+    Missing { table: TableName },
     #[error("{table} was altered in the source while it was copied")]
     Altered { table: TableName },
     /// The cause would show the value.
@@ -196,8 +194,7 @@ impl Error {
             Self::Read(error) => dm_mysql::retry(error),
             Self::DumpDirectory(error) => error.retry(),
             Self::View(error) => error.retry(),
-            // A replica may only be behind.
-            Self::ListMoves | Self::Altered { .. } | Self::NotSeen { .. } => Retry::Backoff,
+            Self::ListMoves | Self::Missing { .. } | Self::Altered { .. } => Retry::Backoff,
             Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
@@ -207,8 +204,7 @@ impl Error {
             | Self::Engine(_)
             | Self::Triggers(_)
             | Self::CannotEmpty { .. }
-            | Self::Apart { .. }
-            | Self::Unordered(_)
+            | Self::SeveralPositions
             | Self::NotEmpty { .. }
             | Self::NoBinlog
             | Self::Value { .. }
@@ -235,16 +231,19 @@ impl Coded for Error {
             Self::TableDef { .. } | Self::Plan { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => {
                 READ
             }
-            Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
+            Self::SeveralPositions => Code { workaround: COPY_AGAIN, ..CANNOT_EMPTY },
             Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
+            Self::Missing { .. } => {
+                Code { workaround: "Grant SELECT on it, or remove it from `block-allow-list`.", ..READ }
+            }
             Self::DumpDirectory(error) => error.code(),
             Self::Engine(error) => error.code(),
             Self::Triggers(error) => error.code(),
             Self::CreateTable { source, .. } | Self::CreateSchema { source, .. } => {
                 workaround::specific(CANNOT_CREATE, source.number())
             }
-            Self::CannotEmpty { .. } | Self::Apart { .. } | Self::NotEmpty { .. } => CANNOT_EMPTY,
+            Self::CannotEmpty { .. } | Self::NotEmpty { .. } => CANNOT_EMPTY,
             Self::View(ViewError::Prepared { .. }) => PREPARED,
             Self::NoBinlog => NO_BINLOG,
             Self::View(ViewError::NoView(_) | ViewError::NoProof) => LOCK,

@@ -48,7 +48,7 @@ pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIden
     let sql = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema \
                NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
     let times: Vec<(String, String, Option<String>)> = conn.query(sql).await.map_err(Error::Read)?;
-    let numbers = numbers(conn).await?;
+    let numbers = numbers(conn).await.map_err(Error::Read)?;
     let identity = |(schema, table, created): (String, String, Option<String>)| {
         let table = TableName { schema, table };
         let number = innodb_name(&table).and_then(|name| numbers.get(&name).copied());
@@ -57,11 +57,12 @@ pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIden
     Ok(times.into_iter().map(identity).collect())
 }
 
-/// When the table was altered last, as this connection's server says now. A reader asks at the end of a chunk, while it
-/// still holds the metadata lock: MariaDB shows new columns to an older view, with values that never existed.
+/// Acquires the table's metadata lock, and returns when the table was altered last. MariaDB shows new columns to an
+/// older view, with values that never existed.
 pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option<TableIdentity>, mysql_async::Error> {
     let sql = format!(
-        "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {} \
+         AND NOT EXISTS (SELECT 1 FROM {table} WHERE FALSE)",
         literal(&table.schema),
         literal(&table.table)
     );
@@ -69,7 +70,17 @@ pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option
     Ok(created.map(|created| TableIdentity { created, number: None }))
 }
 
-async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, Error> {
+/// Whether the table still has this identity's InnoDB id. The server reads the ids of all tables for that.
+pub(super) async fn has_number(
+    conn: &mut Conn,
+    table: &TableName,
+    identity: &TableIdentity,
+) -> Result<bool, mysql_async::Error> {
+    let Some((name, number)) = innodb_name(table).zip(identity.number) else { return Ok(true) };
+    Ok(numbers(conn).await?.get(&name).is_none_or(|now| *now == number))
+}
+
+async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, mysql_async::Error> {
     for list in ["innodb_tables", "innodb_sys_tables"] {
         match conn.query::<(String, u64), _>(format!("SELECT name, table_id FROM information_schema.{list}")).await {
             Ok(numbers) => {
@@ -82,7 +93,7 @@ async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, Error> {
             }
             // The server has no such list, or the user may not read it.
             Err(mysql_async::Error::Server(error)) => debug!(list, code = error.code, "no list of InnoDB's tables"),
-            Err(error) => return Err(Error::Read(error)),
+            Err(error) => return Err(error),
         }
     }
     Ok(BTreeMap::new())

@@ -1,14 +1,12 @@
-//! The full copy: copies the source's tables into the target from a consistent read view (exactly-once.md).
+//! Copies the source's tables into the target, in rounds (exactly-once.md rules 11 to 14, ADR 84).
 //!
-//! The progress of chunks commits with their rows in `dm_snapshot_chunk`, so that another worker can continue. Each
-//! round copies the rest with one view. Replication starts at the oldest snapshot position, which is stored in the
-//! progress rows, and overlap filters drop the changes that later views already included.
+//! A *round* copies chunks from one read view for a limited time. The progress of a chunk commits with its rows in
+//! `dm_snapshot_chunk`, so any worker can continue. [`Copier::begin`] runs the first round. Before each later
+//! [`Round`], replication applies the binlog up to exactly its view. `table copy` and added tables use the same rounds.
 //!
-//! Read in this order: [`options`], [`snapshot`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
-//! about chunks, SQL generation and skipped changes are in dm-copy-plan.
+//! A task that reads no binlog keeps its first view for as long as it can.
 //!
-//! `resume.location`, which the takeover reads from the progress rows, is empty until the copy has completed.
-//! `has_sync()` means that replication follows the copy.
+//! Read in this order: `view`, `plan`, `round`, `copy`, `first_round`. dm-copy-plan has the rules.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -16,6 +14,7 @@ mod copy;
 mod dm_load;
 pub mod dump;
 pub mod error;
+mod first_round;
 mod identity;
 mod indexes;
 mod load;
@@ -25,104 +24,100 @@ mod plan;
 mod planned_table;
 mod progress;
 mod round;
-mod single_tables;
-mod snapshot;
 mod source;
 mod target;
+mod view;
+mod view_limit;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicU32},
     time::{Duration, Instant},
 };
 
-use dm_copy_plan::{
-    ledger::{CorruptPlan, Ledger},
-    overlap_filter,
-    snapshot_positions::{self, CopiedChunks},
-    table_filter::TableFilter,
-    timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
-};
-use dm_fence::{Progress, ProgressRow};
+use dm_copy_plan::{Chunk, ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
+use dm_ddl::table::Table;
+use dm_fence::ProgressRow;
 use dm_model::{
-    Stage, TableName, UnitKind,
-    error::{Chain, Report, Retry},
+    TableName,
+    error::{Report, Retry},
 };
 use dm_mysql::Purpose;
-use dm_store::fence::{chunk, outcome::OWNERSHIP_ENDED, table_def, table_stream, task_fact};
+use dm_store::fence::{SqlWrite, chunk, outcome::OWNERSHIP_ENDED, table_def};
 use dm_subtask::{
-    config::checks_foreign_keys,
-    end::{EarlyEnd, Failure, Stop, UnitEnd},
-    ownership::{FullCopy, Ownership},
-    status::{LoadView, UnitView},
+    end::{EarlyEnd, Stop, UnitEnd},
+    ownership::Ownership,
+    status::{LoadView, StatusCell, UnitView},
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
 use tokio::task::JoinSet;
-use tracing::{info, warn};
 
-pub use self::single_tables::SingleTables;
-use self::{
-    copy::locked,
-    error::Error,
-    indexes::{IndexBuilders, PendingIndexes},
-    options::CopyOptions,
-    planned_table::PlannedTable,
-    progress::CopyMeter,
-    round::RoundEnd,
-};
+use self::{copy::locked, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter};
+pub use self::{indexes::PendingIndexes, view::View};
 
-/// How many views are opened in one run before the subtask pauses.
-const MAX_ROUNDS: u32 = 8;
-const PAUSE_BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
+/// How many rounds in a row may fail before the subtask pauses.
+pub const MAX_FAILED_ROUNDS: u32 = 8;
+/// The number of progress rows that a round can use.
+pub const N_WRITERS: u16 = 8;
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// A report visits every table. With thousands of them, reports are rarer, so that their share of the CPU stays the same.
 const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_micros(300);
 
-/// Copies what is not yet in the target, and returns at once when there is nothing. Afterwards the ownership has the
-/// [`FullCopy`] and the present progress rows.
-///
-/// On a graceful stop, it finishes the transactions in flight and returns `UnitEnd::Drained`; the next run continues.
-/// When it is killed, it drops its connections, and what they had not committed is not in the target.
-pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), EarlyEnd> {
-    let (copy, rows) = tokio::select! {
-        biased;
-        () = stop.kill.cancelled() => return Err(EarlyEnd::End(UnitEnd::Drained)),
-        copy = SnapshotRun::new(ownership, stop)?.run() => copy?,
-    };
-    ownership.know_rows(&rows);
-    ownership.copy = Some(copy);
-    Ok(())
-}
-
-/// A running copy.
-struct SnapshotRun<'a> {
-    ownership: &'a Ownership,
-    stop: &'a Stop,
-    options: CopyOptions,
+/// What the rounds of one ownership share. Dropping it stops the status reports, and leaves index builds running in
+/// the target, where the next owner finds them.
+#[derive(Debug)]
+pub struct Copier {
     ledger: Arc<Mutex<Ledger>>,
     estimated: Arc<Mutex<Estimated>>,
-    /// The definitions of the planned tables.
+    indexes: Arc<PendingIndexes>,
+    /// The error that ended the last round.
+    interruption: Mutex<Option<String>>,
+    /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
+    n_shrinks: AtomicU32,
+    builders: Mutex<JoinSet<()>>,
+    reporter: Mutex<JoinSet<()>>,
+    cell: StatusCell,
+}
+
+/// Which copy a round belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RoundKind {
+    /// The full copy before replication has begun. Its plan also stores the table definitions.
+    First,
+    /// The rest of the full copy.
+    Later,
+    /// `table copy` or an added table. The caller empties the target, and every duplicate key is an error.
+    TableCopy,
+    /// Replaces the rows of a table by key, all from one view.
+    Repair,
+}
+
+/// One round of a copy.
+#[derive(Debug)]
+pub struct Round<'a> {
+    copier: &'a Copier,
+    ownership: &'a Ownership,
+    stop: &'a Stop,
+    kind: RoundKind,
+    options: CopyOptions,
+    /// The stored definitions of the planned tables.
     known: BTreeMap<TableName, PlannedTable>,
+    /// The tables whose targets had rows before the full copy.
+    prefilled: BTreeSet<TableName>,
+    /// Unfinished tables that replication has dropped or renamed, or that have left the task.
+    dropped: BTreeSet<TableName>,
+    /// Tables in whose tracked definition replication would not find the chunk key.
+    untracked: BTreeSet<TableName>,
+    /// The chunks that were determined before the view, each list with its table definition.
+    splits: BTreeMap<TableName, (Table, Vec<Chunk>)>,
+    order: CopyOrder,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
-    /// The error that ended the last round.
-    interruption: Option<String>,
-    /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
-    n_shrinks: u32,
     /// The progress row of each applier, as last read or written by this worker.
     rows: Vec<ProgressRow>,
-    /// An applier's progress row in the target may be newer than `rows`, so a new takeover must read it.
+    /// An applier's progress row in the target may be newer than `rows`.
     is_doubtful: bool,
-    /// Replication has left the copy behind, and its snapshot positions must be ignored. Either replication was
-    /// restarted at another position (`--start-time`, for example), where the binlog may have a different history, or
-    /// it has passed them all.
-    is_left: bool,
-    /// Some tables are detached. They catch up later from their own positions, which may still be before the snapshot
-    /// positions.
-    has_detached_tables: bool,
-    indexes: Arc<PendingIndexes>,
-    builders: IndexBuilders,
 }
 
 /// The server's estimates of what there is to copy, and the position of the view.
@@ -133,243 +128,123 @@ struct Estimated {
     view: SnapshotPosition,
 }
 
-impl<'a> SnapshotRun<'a> {
-    fn new(ownership: &'a Ownership, stop: &'a Stop) -> Result<Self, EarlyEnd> {
-        let options = CopyOptions::of(&ownership.config)?;
-        if !options.ignored.is_empty() {
-            warn!(
-                options = options.ignored.join(" "),
-                "extra-args that only concern files are ignored: the copy writes none"
-            );
-        }
-        Ok(Self {
-            ownership,
-            stop,
-            options,
+impl Copier {
+    pub fn new(ownership: &Ownership) -> Self {
+        Self {
             ledger: Arc::default(),
             estimated: Arc::default(),
-            known: BTreeMap::new(),
-            changed: BTreeSet::new(),
-            interruption: None,
-            n_shrinks: 0,
-            rows: ownership.takeover.taken.rows.clone(),
-            is_doubtful: false,
-            is_left: false,
-            has_detached_tables: false,
             indexes: Arc::new(PendingIndexes::new(ownership)),
-            builders: IndexBuilders::default(),
+            interruption: Mutex::default(),
+            n_shrinks: AtomicU32::new(0),
+            builders: Mutex::default(),
+            reporter: Mutex::default(),
+            cell: ownership.context.cell.clone(),
+        }
+    }
+
+    pub fn indexes(&self) -> &PendingIndexes {
+        &self.indexes
+    }
+
+    /// The copied rows of a table as of the last round, and the source's estimate of all its rows.
+    pub fn rows_of(&self, table: &TableName) -> (u64, u64) {
+        let n_copied = locked(&self.ledger).n_written(table);
+        (n_copied, locked(&self.estimated).tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied))
+    }
+
+    /// Stops reporting the progress of the full copy, and publishes its final counts.
+    pub async fn end_reports(&self) {
+        let mut reporter = std::mem::take(&mut *locked(&self.reporter));
+        reporter.shutdown().await;
+        let location = locked(&self.estimated).view.location.clone();
+        let load = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location);
+        show(&self.cell, load);
+    }
+
+    fn begin_reports(&self) {
+        let (ledger, estimated, cell) = (Arc::clone(&self.ledger), Arc::clone(&self.estimated), self.cell.clone());
+        locked(&self.reporter).spawn(async move {
+            let (begin, mut meter) = (Instant::now(), CopyMeter::default());
+            loop {
+                let now_ms = dm_subtask::log_field::millis(begin.elapsed());
+                let counts = locked(&ledger).counts();
+                show_duplicates(&cell, &ledger);
+                let known = locked(&estimated).clone();
+                show(&cell, meter.view(now_ms, &counts, &known.tables, known.view.location));
+                tokio::time::sleep(REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64))).await;
+            }
+        });
+    }
+}
+
+impl<'a> Round<'a> {
+    /// No other round of `copier` may be running.
+    ///
+    /// # Errors
+    /// The task has a dump option that cannot be honoured.
+    pub fn new(
+        copier: &'a Copier,
+        ownership: &'a Ownership,
+        stop: &'a Stop,
+        kind: RoundKind,
+    ) -> Result<Self, EarlyEnd> {
+        Ok(Self {
+            copier,
+            ownership,
+            stop,
+            kind,
+            options: CopyOptions::of(&ownership.config)?,
+            known: BTreeMap::new(),
+            prefilled: BTreeSet::new(),
+            dropped: BTreeSet::new(),
+            untracked: BTreeSet::new(),
+            splits: BTreeMap::new(),
+            order: CopyOrder::default(),
+            changed: BTreeSet::new(),
+            rows: Vec::new(),
+            is_doubtful: false,
         })
     }
 
-    /// Copies the rows and builds the indexes. Also returns the progress rows as they are in the target now.
-    async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
-        if !self.is_replicating() {
-            self.ownership.context.cell.announce(|view| {
-                view.stage = Stage::Running;
-                view.unit = Some(UnitKind::Load);
-                view.unit_view = UnitView::Load(LoadView::default());
-            });
-        }
-        self.load_stored().await?;
-        if self.ownership.takeover.taken.resume.location.is_empty() {
-            if self.ownership.config.mode.reads_dump() {
-                Box::pin(load::plan::ensure(&mut self)).await?;
-            }
-            let mut reporter = JoinSet::new();
-            reporter.spawn(self.report());
-            if !self.has_all_rows() {
-                self.copy_rows().await?;
-            }
-            self.build_indexes().await?;
-        }
-        self.finish().await
-    }
-
-    /// Runs rounds until all chunks are copied.
-    async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
-        for n_rounds in 1.. {
-            let reads_dump = self.ownership.config.mode.reads_dump();
-            self.ownership.context.cell.copy_activity().set_reads_dump(reads_dump);
-            let ended = if reads_dump { Box::pin(load::round(self)).await } else { self.round().await };
-            self.show_duplicates();
-            match ended? {
-                RoundEnd::Complete => break,
-                RoundEnd::Again(error) => {
-                    if n_rounds >= MAX_ROUNDS {
-                        let report = match error {
-                            Some(error) => Report::of(&error, Retry::Backoff),
-                            // No error ended the round: source tables keep changing while they are copied.
-                            None => Report::of(&Error::ListMoves, Retry::Backoff),
-                        };
-                        return Err(Failure::new(report).into());
-                    }
-                    self.interruption = error.as_ref().map(|error| Chain(error).to_string());
-                    let error = error.map(|error| Report::of(&error, Retry::Backoff).to_string());
-                    warn!(error, n_rounds, "going on with a new view of the source");
-                    self.join_builders().await?;
-                    tokio::select! {
-                        () = self.stop.requested() => {}
-                        () = tokio::time::sleep(PAUSE_BETWEEN_ROUNDS) => {}
-                    }
-                }
-            }
-            if self.stop.is_requested() {
-                return Err(EarlyEnd::End(UnitEnd::Drained));
-            }
-        }
-        Ok(())
-    }
-
-    /// Loads what an earlier owner has stored, and discards an unfinished load of the original DM.
-    async fn load_stored(&mut self) -> Result<(), EarlyEnd> {
+    /// Loads the chunks, and the newest definition of each table that has any.
+    async fn load_stored(&mut self, conn: &mut Conn) -> Result<(), Error> {
         let target = &self.ownership.target;
-        let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-        let chunks = chunk::load(&mut conn, target).await?;
-        let stored = table_def::load(&mut conn, target).await?;
-        let facts = task_fact::load(&mut conn, target).await?;
-        self.has_detached_tables = !table_stream::is_empty(&mut conn, target).await?;
-        Box::pin(self.discard_dm_load(&mut conn)).await?;
-        *locked(&self.ledger) = Ledger::new(chunks);
-        self.load_deferred_indexes(&mut conn).await?;
-        // If the connection does not close, the server ends it.
-        let _ = conn.disconnect().await;
-        self.show_duplicates();
-        self.is_left = facts.is_copy_left;
-        for row in stored {
-            let is_planned = locked(&self.ledger).tables().any(|table| *table == row.table);
-            // Replication stores later versions of a definition too. The oldest comes first, and is the copy's.
-            if is_planned && !row.planned_sql().is_empty() && !self.known.contains_key(&row.table) {
-                let known = PlannedTable::read(&row)?;
-                self.known.insert(row.table, known);
-            }
+        let (ledger, mut newest) = (Ledger::new(chunk::load(conn, target).await?), BTreeMap::new());
+        for row in table_def::load(conn, target).await? {
+            self.prefilled.extend(row.copied.as_ref().filter(|it| !it.target_was_empty).map(|_| row.table.clone()));
+            newest.insert(row.table.clone(), row);
         }
+        for row in ledger.tables().filter_map(|it| newest.get(it)).filter(|it| it.create_sql.starts_with("CREATE")) {
+            self.known.insert(row.table.clone(), PlannedTable::read(row, &self.prefilled)?);
+        }
+        let is_dropped = |table: &&TableName| {
+            !self.ownership.rules.block_allow.allows_table(table)
+                || newest.get(table).is_none_or(|row| row.existence.is_over())
+        };
+        self.dropped = ledger.unfinished().filter(is_dropped).cloned().collect();
+        *self.ledger() = ledger;
         Ok(())
     }
 
-    /// An earlier run has completed the copy, and replication follows. Users must not see the subtask go back to `Load`.
-    fn is_replicating(&self) -> bool {
-        self.ownership.config.mode.has_sync() && !self.ownership.takeover.taken.resume.location.is_empty()
+    fn ledger(&self) -> std::sync::MutexGuard<'a, Ledger> {
+        locked(&self.copier.ledger)
     }
 
-    fn has_all_rows(&self) -> bool {
-        let ledger = locked(&self.ledger);
-        !ledger.is_empty() && ledger.is_complete()
-    }
-
-    /// Hands the completed copy over to replication: stores the location at which it starts, unless one is stored
-    /// already, and builds the filters. This also runs at every later start of the subtask, because the filters are
-    /// kept only in memory.
-    async fn finish(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
-        let resume = &self.ownership.takeover.taken.resume;
-        let timeline = match self.is_left {
-            true => Timeline::default(),
-            false => locked(&self.ledger).timeline().map_err(Error::from)?,
-        };
-        // Start at the oldest snapshot position. Without one (there were no tables, for example), use the position of
-        // this run's view or, if it opened none, the stored location.
-        let begin = timeline.oldest().cloned().unwrap_or_else(|| locked(&self.estimated).view.clone());
-        let mut location = if begin.location.is_empty() { resume.location.clone() } else { begin.location };
-        // MariaDB only: notes in the location's GTIDs which snapshot positions are still ahead.
-        timeline.prepare_start(&mut location);
-        if self.ownership.config.mode.has_sync() && location.is_empty() {
-            return Err(Error::NoBinlog.into());
+    /// Whether replication keeps the copied rows current, so that a round may end before the copy does.
+    fn follows_binlog(&self) -> bool {
+        let mode = self.ownership.config.mode;
+        match self.kind {
+            RoundKind::First => mode.has_sync() && !mode.reads_dump(),
+            RoundKind::Later | RoundKind::TableCopy => true,
+            RoundKind::Repair => false,
         }
-        dm_subtask::fail_point::pass("copy-complete");
-        // Storing the location marks the copy as complete. No binlog transaction was applied, so the number of the last
-        // applied one (`low_watermark`) stays the same.
-        if resume.location.is_empty() && !location.is_empty() {
-            let mut writer = self.writer(0)?;
-            let row = writer.row();
-            let progress = Progress {
-                transactions: Vec::new(),
-                low_watermark: row.low_watermark,
-                low_watermark_location: location.clone(),
-                committed_above: dm_fence::CommittedAbove::new(),
-                committed_above_gtid: row.committed_above_gtid.clone(),
-                source_uuid: begin.server,
-                src_ts: row.src_ts,
-            };
-            let advanced = writer.advance(progress, &[]).await;
-            self.park(writer).await;
-            advanced.map_err(WriteRefusal::into_early_end)?;
-        }
-        let is_fresh = resume.location.is_empty();
-        // Where replication resumes, if it has run before.
-        let next = ChangePosition {
-            server: &resume.source_uuid,
-            read: &resume.location,
-            end: &resume.location.position,
-            gtid: None,
-        };
-        // No filters are needed once replication is past the newest snapshot position (`timeline.is_passed`), unless a
-        // detached table may still replay older changes. With `is_left` none does: no table was detached when that flag
-        // was stored, so all were detached at later positions.
-        let is_passed = !is_fresh && (self.is_left || !self.has_detached_tables) && timeline.is_passed(&next);
-        // All rows of a dump are as of the location at which replication starts, so there is nothing to skip. Its file
-        // position may be a replica's, and must not be compared with the source's.
-        let is_from_dump = load::is_plan(&locked(&self.ledger));
-        let (filters, timeline) = match (is_from_dump, is_passed) {
-            (true, _) => Default::default(),
-            (false, true) => (Vec::new(), timeline),
-            (false, false) => (self.filters(&timeline).await?, timeline),
-        };
-        let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
-        self.show(view);
-        if self.is_doubtful {
-            // The applier's progress row may have a newer version than we counted; a takeover reads it.
-            let report =
-                Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy is complete; its appliers are read again");
-            return Err(EarlyEnd::TakeOverAgain(report));
-        }
-        info!(%location, n_filters = filters.len(), "full copy complete");
-        let copied = overlap_filter::Copied { timeline, filters };
-        Ok((FullCopy { location, copied, is_fresh }, self.rows))
-    }
-
-    /// Builds the filters for changes that the copy already includes. The shards of a merged table are evaluated
-    /// together, because they share its keys.
-    async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
-        let ledger = locked(&self.ledger).clone();
-        let mut to = None;
-        let mut filters = Vec::new();
-        for (target, shards) in self.shards_by_target()? {
-            let mut copied = Vec::with_capacity(shards.len());
-            for table in &shards {
-                let Some(PlannedTable { table_def, .. }) = self.known.get(table) else {
-                    return Err(CorruptPlan { table: table.clone() }.into());
-                };
-                copied.push(CopiedChunks { table_def, chunks: ledger.copied(table, timeline)? });
-            }
-            // `there` is the target table's definition. It matters only if the chunks were read at several snapshot
-            // positions (`are_several`); otherwise the first source table's definition stands in for it.
-            let there = if snapshot_positions::are_several(&copied) {
-                // A unique value may have moved between chunks in the meantime, also in a key that only the target has.
-                let to = match &mut to {
-                    Some(to) => to,
-                    to @ None => to.insert(self.target_conn().await?),
-                };
-                target::table_def(to, &target).await?
-            } else {
-                None
-            };
-            let Some(there) = there.as_ref().or_else(|| copied.first().map(|table| table.table_def)) else { continue };
-            // Fails if the target has no key with which rows of different snapshot positions can be reconciled.
-            let found = snapshot_positions::filters(there, checks_foreign_keys(&self.ownership.config), copied)
-                .map_err(|source| Error::Apart { target: target.clone(), source })?;
-            filters.extend(shards.into_iter().zip(found).filter_map(|(table, filter)| Some((table, filter?))));
-        }
-        if let Some(to) = to {
-            // If the connection does not close, the server ends it.
-            let _ = to.disconnect().await;
-        }
-        Ok(filters)
     }
 
     /// The planned source tables by their target table.
     fn shards_by_target(&self) -> Result<BTreeMap<TableName, Vec<TableName>>, Error> {
         let source_id = self.ownership.context.id.source.as_str();
         let mut shards: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
-        for table in locked(&self.ledger).tables() {
+        for table in self.ledger().tables() {
             let routed = self.ownership.rules.router.route_table(table, source_id)?;
             shards.entry(routed.table).or_default().push(table.clone());
         }
@@ -385,6 +260,22 @@ impl<'a> SnapshotRun<'a> {
         Ok(self.ownership.writer(row))
     }
 
+    /// Commits one transaction.
+    async fn write(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
+        let mut writer = self.writer(0)?;
+        let written = writer.write(statements).await;
+        self.park(writer).await;
+        written.map(drop).map_err(WriteRefusal::into_early_end)
+    }
+
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, EarlyEnd> {
+        tokio::select! {
+            biased;
+            () = self.stop.requested() => Err(EarlyEnd::End(UnitEnd::Drained)),
+            result = work => Ok(result),
+        }
+    }
+
     /// Closes an applier and keeps its progress row.
     async fn park(&mut self, writer: Writer) {
         self.is_doubtful |= writer.is_doubtful();
@@ -398,50 +289,15 @@ impl<'a> SnapshotRun<'a> {
     async fn target_conn(&self) -> Result<Conn, Error> {
         Ok(self.ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?)
     }
-
-    /// Updates the status until it is dropped.
-    fn report(&self) -> impl Future<Output = ()> + Send + 'static {
-        let (ledger, estimated) = (Arc::clone(&self.ledger), Arc::clone(&self.estimated));
-        let cell = self.ownership.context.cell.clone();
-        async move {
-            let begin = Instant::now();
-            let mut meter = CopyMeter::default();
-            let mut ticks = tokio::time::interval(REPORT_EVERY);
-            loop {
-                ticks.tick().await;
-                let now_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
-                let (counts, oldest) = {
-                    let ledger = locked(&ledger);
-                    (ledger.counts(), ledger.timeline().ok())
-                };
-                let duplicates = locked(&ledger).duplicates();
-                cell.update(|view| view.duplicate_rows = duplicates);
-                let known = locked(&estimated).clone();
-                let oldest = oldest.as_ref().and_then(Timeline::oldest).unwrap_or(&known.view);
-                let location = oldest.location.clone();
-                show(&cell, meter.view(now_ms, &counts, &known.tables, location));
-                ticks.reset_after(REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64)));
-            }
-        }
-    }
-
-    /// Publishes in the subtask's status (`cell`) how many rows were replaced or ignored because of duplicate keys.
-    fn show_duplicates(&self) {
-        let duplicates = locked(&self.ledger).duplicates();
-        self.ownership.context.cell.update(|view| view.duplicate_rows = duplicates);
-    }
-
-    fn show(&self, load: LoadView) {
-        let cell = &self.ownership.context.cell;
-        if self.is_replicating() {
-            cell.update(|view| view.counts.copied_bytes = load.finished_bytes);
-        } else {
-            show(cell, load);
-        }
-    }
 }
 
-fn show(cell: &dm_subtask::status::StatusCell, load: LoadView) {
+/// Publishes how many rows were replaced or ignored because of duplicate keys.
+fn show_duplicates(cell: &StatusCell, ledger: &Mutex<Ledger>) {
+    let duplicates = locked(ledger).duplicates();
+    cell.update(|view| view.duplicate_rows = duplicates);
+}
+
+fn show(cell: &StatusCell, load: LoadView) {
     cell.update(|view| {
         view.progress.location.clone_from(&load.location);
         view.progress.chunks_done = load.chunks_done;

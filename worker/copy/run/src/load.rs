@@ -22,7 +22,7 @@ use dm_subtask::{end::EarlyEnd, target::triggers};
 use tokio::task::JoinSet;
 
 use crate::{
-    SnapshotRun,
+    Round,
     copy::{SegmentQueue, TableCopy, locked},
     error::Error,
     plan::RoutedTable,
@@ -31,13 +31,11 @@ use crate::{
 };
 
 /// Loads the segments that are left.
-pub(super) async fn round(run: &mut SnapshotRun<'_>) -> Result<RoundEnd, EarlyEnd> {
-    let ledger = locked(&run.ledger).clone();
+pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
+    let ledger = run.ledger().clone();
     let mut chunks = segments(&ledger)?;
     let tables = route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
-    // Each checkpoint has the dump's position. Before the first one, this run has made the plan.
-    let stored = ledger.timeline().map_err(Error::from)?.oldest().cloned();
-    let position = stored.unwrap_or_else(|| locked(&run.estimated).view.clone());
+    let position = locked(&run.copier.estimated).view.clone();
     run.estimate(&tables, &position);
     let (copies, targets) = prepare(run, &tables, &ledger).await?;
     let round = run.new_round(position, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
@@ -52,12 +50,6 @@ pub(super) async fn round(run: &mut SnapshotRun<'_>) -> Result<RoundEnd, EarlyEn
     run.join_pairs(&round, writers).await
 }
 
-/// Whether the stored chunks are segments of a dump. The task's mode may have changed since they were planned.
-pub(super) fn is_plan(ledger: &Ledger) -> bool {
-    let first = ledger.tables().flat_map(|table| ledger.chunks(table)).next();
-    first.and_then(|row| Segment::decode(row.lower_key.as_deref()?)).is_some()
-}
-
 fn segments(ledger: &Ledger) -> Result<Vec<(ChunkRow, Segment)>, Error> {
     let decode = |row: &ChunkRow| match row.lower_key.as_deref().and_then(Segment::decode) {
         Some(segment) => Ok((row.clone(), segment)),
@@ -68,7 +60,7 @@ fn segments(ledger: &Ledger) -> Result<Vec<(ChunkRow, Segment)>, Error> {
 
 /// The target and the size of each table that has a segment.
 fn route<'a>(
-    run: &SnapshotRun<'_>,
+    run: &Round<'_>,
     segments: impl Iterator<Item = (&'a TableName, &'a Segment)>,
 ) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
     let mut entries = BTreeMap::new();
@@ -85,7 +77,7 @@ fn route<'a>(
 /// Creates the missing target tables from the stored definitions. Returns how each unfinished table is written, and the
 /// definition of its target.
 async fn prepare(
-    run: &mut SnapshotRun<'_>,
+    run: &mut Round<'_>,
     tables: &BTreeMap<TableName, RoutedTable>,
     ledger: &Ledger,
 ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {

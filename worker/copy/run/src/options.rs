@@ -31,7 +31,7 @@ pub(super) struct CopyOptions {
 
 impl CopyOptions {
     /// More connections do not make the copy faster, because the target is the bottleneck.
-    pub(super) const MAX_PAIRS: usize = 8;
+    pub(super) const MAX_PAIRS: usize = crate::N_WRITERS as usize;
 
     pub(super) fn of(config: &SubtaskConfig) -> Result<Self, Error> {
         let extra = ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;

@@ -1,4 +1,4 @@
-//! Reads a chunk within the copy's rate limit: with one SELECT while there is no limit, and otherwise in short *pages*.
+//! Reads a chunk within the copy's rate limit: in *pages*, which are short while there is a limit.
 //!
 //! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
 //! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
@@ -10,6 +10,9 @@ use dm_throttle::{Limiter, Pacer};
 
 /// The assumed size of a row until one has been read.
 const FIRST_ROW_BYTES: u64 = 64 << 10;
+
+/// The size of a page without a rate limit. A round that ends discards at most this many rows.
+const MAX_PAGE_ROWS: u64 = 50_000;
 
 /// What the caller does after a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,11 +85,6 @@ impl<'a> Pages<'a> {
         Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
     }
 
-    /// After a page: whether another one follows.
-    pub(super) fn has_more(&self) -> bool {
-        self.has_more
-    }
-
     /// Waits for the limit, and returns the SELECT of the next page.
     pub(super) async fn next_select(&mut self) -> Option<Vec<u8>> {
         if !std::mem::take(&mut self.has_more) {
@@ -94,7 +92,7 @@ impl<'a> Pages<'a> {
         }
         self.pacer.rest().await;
         let is_seekable = self.query.is_seekable();
-        let limit = self.page_rows().filter(|_| is_seekable);
+        let limit = is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS));
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());

@@ -1,31 +1,25 @@
-//! Plans the full copy: splits tables into chunks, and revises the stored plan after an interruption.
+//! Plans a round: splits tables into chunks, and empties the targets of tables that begin again.
 //!
-//! A plan belongs to the view with which it was made. Replication starts at the oldest view's position, so tables
-//! created later arrive through the binlog. They are added to the plan only if a table must be read again, was renamed
-//! before it was read completely, or shares its target with tables that are still to be read. If nothing was copied
-//! yet, a new plan is made. A plan is stored in one transaction with the table definitions.
+//! The first plan is stored in one transaction with the definitions of all tables, and is made again as long as no row
+//! is copied. Tables that are created later arrive through the binlog.
 //!
-//! `from` and `to` are connections to the source and the target; `then`, `now` and `there` are a table's planned,
-//! current and target definitions.
-//!
-//! A `CopyDecision` says whether an unfinished table resumes (`GoesOn`), is emptied and copied again (`BeginsAgain`),
-//! can do neither (`Refused`), or needs its target's rows counted first (`Count`). `ownership` holds the configuration
-//! and rules of this task on this source; `ownership.others` describes the routes of the task's other sources.
+//! `to` is a connection to the target; `then`, `now` and `there` are a table's stored, current and target definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_copy_plan::{
-    ChunkKey,
-    fk_group::{CopyFkGroups, CopyState},
+    Chunk, ChunkKey, Estimate,
+    coverage::{can_locate, has_same_key},
     ledger::planned,
-    revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
-    timeline::SnapshotPosition,
+    order::{CopyOrder, ForeignKeys},
+    position::SnapshotPosition,
+    revision::{self, Clearing, Leftover, SameTable},
 };
 use dm_ddl::table::Table;
 use dm_feed::read_view;
 use dm_fence::ChunkRow;
-use dm_model::TableName;
+use dm_model::{TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
 use dm_rules::{reachability::Reachability, route::RouteTarget};
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
@@ -35,11 +29,12 @@ use dm_subtask::{
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::{
-    Estimated, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, planned_table::PlannedTable, source,
-    target,
+    Estimated, Round, RoundKind, View, copy::locked, error::Error, identity::TableIdentity,
+    planned_table::PlannedTable, source, target,
 };
 
 /// Rows that one DELETE removes while a table is emptied.
@@ -63,7 +58,7 @@ struct TablePlan {
     known: PlannedTable,
 }
 
-impl SnapshotRun<'_> {
+impl Round<'_> {
     /// Finds the target table of each source table, and whether other tables feed it too.
     pub(super) fn route(
         &self,
@@ -87,77 +82,153 @@ impl SnapshotRun<'_> {
         Ok(with_feeders.collect())
     }
 
-    /// Creates the whole plan, with the view at `from`.
-    pub(super) async fn plan_all(
+    /// Brings the plans of `tables` up to date with the view. Returns the tables that can be copied from it.
+    pub(super) async fn plan(
         &mut self,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        from: &mut Conn,
+        view: &mut View,
+        tables: &BTreeSet<TableName>,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), EarlyEnd> {
-        let sources = source::schemas(from, &self.ownership.rules).await?;
-        let targets: Vec<(String, String)> = tables
-            .values()
-            .map(|routed| (routed.entry.name.schema.clone(), routed.target.table.schema.clone()))
-            .collect();
-        target::ensure_schemas(from, to, self.ownership, &targets, &sources).await?;
-        target::ensure_sequences(from, to, self.ownership).await?;
-        let old: Vec<TableName> = locked(&self.ledger).tables().cloned().collect();
-        self.plan_tables(&old, tables.iter().collect(), from, to, writer).await
+    ) -> Result<Vec<TableName>, EarlyEnd> {
+        self.order = self.order_of(view);
+        let ledger = self.ledger().clone();
+        if self.kind == RoundKind::First && !ledger.has_copied_rows() {
+            let from = &mut view.readers[0];
+            let sources = source::schemas(from, &self.ownership.rules).await?;
+            let schemas = view.tables.values().map(|it| (it.entry.name.schema.clone(), it.target.table.schema.clone()));
+            target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources).await?;
+            target::ensure_sequences(from, to, self.ownership).await?;
+            let (old, all) = (Vec::from_iter(ledger.tables().cloned()), Vec::from_iter(view.tables.keys().cloned()));
+            self.plan_tables(view, &old, &all, to, writer).await?;
+            return Ok(all);
+        }
+        let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
+        let (listed, mut gone): (Vec<_>, Vec<_>) = unfinished.partition(|it| view.tables.contains_key(it));
+        let (mut ready, mut again) = (Vec::new(), Vec::new());
+        let found = target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        for name in listed {
+            let (routed, Some(now)) = (&view.tables[&name], view.table_def(&name)) else { continue };
+            if self.known.get(&name).is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now)) {
+                self.untracked.insert(name.clone());
+            }
+            let obstacle = self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
+            if let Some(reason) = &obstacle
+                && !Box::pin(self.restart(&name, routed, reason, to, writer)).await?
+            {
+                continue;
+            }
+            // The estimate of a table that was just filled may be far too low.
+            let needs_split = ledger.is_unplanned(&name)
+                && (self.kind != RoundKind::Later || source::is_large(&routed.entry, &self.options));
+            again.extend((obstacle.is_some() || needs_split).then(|| name.clone()));
+            ready.push(name);
+        }
+        if self.follows_binlog() {
+            // Any other may have been renamed just after the view's position, or be between the two renames of gh-ost.
+            if let Some(table) = gone.iter().find(|it| ready.is_empty() && !self.dropped.contains(it)) {
+                return Err(Error::Missing { table: table.clone() }.into());
+            }
+            gone.retain(|it| self.dropped.contains(it));
+        } else if !gone.is_empty() {
+            // One of the new tables may be the same under another name.
+            let new = view.table_defs.keys().filter(|it| ledger.chunks(it).next().is_none());
+            again.extend(new.clone().cloned());
+            ready.extend(new.cloned());
+        }
+        for table in &gone {
+            warn!(%table, "the table is gone from the source or from the rules; its copy stays as it is");
+        }
+        gone.extend_from_slice(&again);
+        if !gone.is_empty() {
+            self.plan_tables(view, &gone, &again, to, writer).await?;
+        }
+        ready.retain(|it| !self.ledger().must_begin_again(it));
+        Ok(ready)
     }
 
-    /// Plans tables of which nothing is in the target yet. The new plans replace those of `old`.
+    fn order_of(&self, view: &View) -> CopyOrder {
+        let keys = match checks_foreign_keys(&self.ownership.config) {
+            true => ForeignKeys::Checked,
+            false if self.ownership.applies_cascades() => ForeignKeys::Replayed,
+            false => ForeignKeys::Ignored,
+        };
+        CopyOrder::new(view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def)), keys)
+    }
+
+    /// Whether the table is read by one scan, at whose keys the copy cannot resume.
+    pub(super) fn needs_one_view(&self, name: &TableName, table_def: &Table) -> bool {
+        ChunkKey::of(table_def).is_none()
+            || (self.follows_binlog()
+                && (self.order.one_view(name).is_some() || self.untracked.contains(name))
+                && !self.ledger().chunks(name).any(|it| it.is_replicated))
+    }
+
+    /// Plans `tables` from their beginning. The new plans replace those of `old`.
     async fn plan_tables(
         &mut self,
+        view: &mut View,
         old: &[TableName],
-        tables: Vec<(&TableName, &RoutedTable)>,
-        from: &mut Conn,
+        tables: &[TableName],
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
-        let mut plans = Vec::new();
-        let targets = tables.iter().map(|&(_, routed)| &routed.target.table).collect();
-        let found = target::inspect(to, targets).await?;
-        for (name, routed) in tables {
-            match source::table_def(from, name).await? {
-                Some(now) => {
-                    // The bounds of chunks are key values, and are stored in the target.
-                    self.ownership.rules.ignored_columns.check_new_table(name, &now.1).map_err(Error::from)?;
-                    let there = found.get(&routed.target.table);
-                    let found_empty = self.clear(name, routed, &now.1, there, writer).await?;
-                    plans.push(self.plan_table(name, routed, now, from, found_empty).await?);
-                }
-                None => warn!(table = %name, "the table is gone"),
+        let (mut plans, mut old) = (Vec::new(), old.to_vec());
+        let found = target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        for name in tables {
+            let (routed, (create_sql, now)) = (&view.tables[name], &view.table_defs[name]);
+            // The bounds of chunks are key values, and are stored in the target.
+            self.ownership.rules.ignored_columns.check_new_table(name, now).map_err(Error::from)?;
+            let is_empty = self.clear(name, routed, now, found.get(&routed.target.table), writer).await?;
+            if !is_empty && self.ledger().is_partially_copied(name) {
+                // The next round deletes the rest.
+                old.retain(|it| it != name);
+                continue;
             }
+            // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
+            if self.kind == RoundKind::First && ChunkKey::of(now).is_none() && routed.is_alone && !is_empty {
+                return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
+            }
+            let mut rows = planned(name, &self.chunks(name, now, &routed.entry, &mut view.readers[0]).await?);
+            let is_replicated = self.ledger().chunks(name).map(|it| it.is_replicated).eq([true]);
+            rows.iter_mut().for_each(|row| row.is_replicated = is_replicated);
+            let known =
+                PlannedTable { table_def: now.clone(), identity: routed.identity.clone(), found_empty: is_empty };
+            plans.push(TablePlan { name: name.clone(), rows, create_sql: create_sql.clone(), known });
             if self.stop.is_requested() {
-                return Ok(());
+                return Err(EarlyEnd::End(UnitEnd::Drained));
             }
         }
         let n_chunks: usize = plans.iter().map(|plan| plan.rows.len()).sum();
         info!(n_tables = plans.len(), n_chunks, "plan made");
-        let stored = self.store(old, plans, writer).await;
+        let stored = self.store(&old, plans, writer).await;
         dm_subtask::fail_point::pass("plan");
         stored
     }
 
-    /// Splits a table of which nothing is in the target yet. The target table is created later, after the plan is
-    /// stored, because the plan says from which table definition.
-    async fn plan_table(
+    /// A table that needs one view gets several unbounded chunks, which [share a scan](super::copy::SharedScans).
+    async fn chunks(
         &self,
         name: &TableName,
-        routed: &RoutedTable,
-        (create_sql, table_def): (String, Table),
+        now: &Table,
+        entry: &TableEntry,
         from: &mut Conn,
-        found_empty: bool,
-    ) -> Result<TablePlan, Error> {
-        // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
-        if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
-            return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
+    ) -> Result<Vec<Chunk>, Error> {
+        if self.needs_one_view(name, now) {
+            return Ok(vec![
+                Chunk::ALL;
+                self.options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
+            ]);
         }
-        let chunks = source::plan_chunks(from, name, &table_def, &routed.entry, &self.options).await?;
+        if let Some((_, chunks)) = self.splits.get(name).filter(|(then, _)| has_same_key(then, now)) {
+            return Ok(chunks.clone());
+        }
+        let chunks = source::split(from, name, now, entry, &self.options).await;
         read_view::release(from).await.map_err(Error::Read)?;
-        let known = PlannedTable { table_def, identity: routed.identity.clone(), found_empty };
-        Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
+        match chunks {
+            // The table was altered after the view began. The next round splits it.
+            Err(error) if error.retry() == Retry::Backoff => Ok(vec![Chunk::ALL]),
+            chunks => chunks,
+        }
     }
 
     /// One transaction: it removes the plans of `old` and stores these.
@@ -166,220 +237,118 @@ impl SnapshotRun<'_> {
         let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
         // A plan that replaces all others determines where replication starts. Store the databases' default charsets as
         // of then, which a later CREATE TABLE in the binlog inherits.
-        if !plans.is_empty() && old.len() == locked(&self.ledger).tables().count() {
+        let is_first = self.kind == RoundKind::First;
+        if is_first && !plans.is_empty() && old.len() == self.ledger().tables().count() {
             let from = self.ownership.takeover.taken.resume.low_watermark;
             statements.extend(dm_subtask::schema_defaults::put_all(self.ownership, from).await?);
         }
         for plan in &plans {
-            statements.push(self.table_def_row(plan));
+            statements.extend(is_first.then(|| self.table_def_row(plan)));
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
         }
         if !statements.is_empty() {
-            statements.push(task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config))));
+            statements.extend(
+                is_first.then(|| task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))),
+            );
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
-        let mut ledger = locked(&self.ledger);
+        let mut ledger = self.ledger();
         for table in old {
             ledger.remove(table);
-            self.known.remove(table);
+            if is_first {
+                self.known.remove(table);
+            }
         }
         for plan in plans {
             plan.rows.into_iter().for_each(|row| ledger.put(row));
             self.changed.remove(&plan.name);
-            self.known.insert(plan.name, plan.known);
+            self.known.extend(is_first.then_some((plan.name, plan.known)));
         }
         Ok(())
     }
 
-    /// Checks what is left of a stored plan. Tables that are gone are left out. Tables that have changed, or that
-    /// cannot be continued, begin again.
-    pub(super) async fn revise(
-        &mut self,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        from: &mut Conn,
-        to: &mut Conn,
-        writer: &mut Writer,
-    ) -> Result<(), EarlyEnd> {
-        let mut verdicts = self.classify_unfinished(tables, from, to).await?;
-        // If replication emulates cascades such as ON DELETE CASCADE, which the binlog omits, child tables may have to
-        // be read again along with their parents.
-        if self.ownership.applies_cascades() && self.mark_children(&verdicts, tables, to, writer).await? {
-            verdicts = self.classify_unfinished(tables, from, to).await?;
-        }
-        // `missing` are tables that were created after the plan, and cannot be left to replication. Their plans are
-        // stored before anything is deleted, so that a worker that resumes after a crash copies them too.
-        let targets = tables.iter().map(|(name, routed)| (name.clone(), routed.target.table.clone())).collect();
-        let missing = revision::missing(&locked(&self.ledger), &verdicts, &targets).map_err(Error::from)?;
-        if !missing.is_empty() {
-            info!(n_tables = missing.len(), "tables that came since the plan was made are copied, too");
-            let missing = missing.into_iter().filter_map(|name| tables.get_key_value(name)).collect();
-            self.plan_tables(&[], missing, from, to, writer).await?;
-        }
-        for (name, verdict) in verdicts {
-            if self.stop.is_requested() {
-                break;
-            }
-            match verdict.and_then(|verdict| Some((verdict, tables.get_key_value(&name)?))) {
-                Some((CopyDecision::GoesOn, _)) => {}
-                // Only `BeginsAgain` occurs: `evaluate` turns the other two into errors.
-                Some((CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count, table)) => {
-                    self.report_restart(&name, table.1);
-                    self.plan_tables(std::slice::from_ref(&name), vec![table], from, to, writer).await?;
-                }
-                None => {
-                    warn!(table = %name, "the table is gone from the source or from the rules; its copy stays as it is");
-                    self.store(std::slice::from_ref(&name), Vec::new(), writer).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Logs why a table starts over, and shows it in the status if copied rows are discarded.
-    fn report_restart(&self, name: &TableName, routed: &RoutedTable) {
-        let Some(known) = self.known.get(name) else { return };
-        let obstacle = match known.identity.compare(&routed.identity) {
-            _ if self.changed.contains(name) => "it was altered in the source",
-            SameTable::No => "it was altered or replaced in the source",
-            _ if ChunkKey::of(&known.table_def).is_none() => "it has no key at which to resume",
-            SameTable::Likely => "DM needs the PROCESS privilege to rule out a TRUNCATE",
-            SameTable::Certain => "its keys, foreign keys or a schema change require a single snapshot",
-        };
-        let cause = self.interruption.as_ref().map(|error| format!(" (interrupted by: {error})")).unwrap_or_default();
-        let reason = format!("{obstacle}{cause}");
-        info!(table = %name, reason, "the table is copied again from its beginning");
-        if locked(&self.ledger).is_partially_copied(name) {
-            self.ownership.context.cell.announce(|view| {
-                let restarts = view.progress.restarted_tables.entry(name.clone()).or_default();
-                *restarts = (restarts.0 + 1, reason);
-            });
-        }
-    }
-
-    /// The verdict about each unfinished table; `None` for one that is gone.
-    async fn classify_unfinished(
-        &self,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        from: &mut Conn,
-        to: &mut Conn,
-    ) -> Result<BTreeMap<TableName, Option<CopyDecision>>, Error> {
-        let unfinished: Vec<TableName> = {
-            let ledger = locked(&self.ledger);
-            ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
-        };
-        let targets = unfinished.iter().filter_map(|name| Some(&tables.get(name)?.target.table)).collect();
-        let (found, begun) = (target::table_defs(to, targets).await?, self.begun_merges(tables));
-        let mut verdicts = BTreeMap::new();
-        for name in unfinished {
-            let now = source::table_def(from, &name).await?;
-            read_view::release(from).await.map_err(Error::Read)?;
-            let verdict = match (tables.get(&name), now) {
-                (Some(routed), Some((_, now))) => {
-                    let there = found.get(&routed.target.table);
-                    Some(self.evaluate(&name, routed, &now, there, &begun, to).await?)
-                }
-                (Some(_) | None, _) => None,
-            };
-            verdicts.insert(name, verdict);
-        }
-        Ok(verdicts)
-    }
-
-    pub(super) fn fk_groups(&self) -> CopyFkGroups {
-        CopyFkGroups::new(self.known.iter().map(|(name, known)| (name, &known.table_def)))
-    }
-
-    /// Stores which tables have to begin again because of their foreign keys, and returns whether there are any. A
-    /// table that may hold rows of others stays; replication stops if a cascade then cannot find its rows.
-    async fn mark_children(
-        &self,
-        verdicts: &BTreeMap<TableName, Option<CopyDecision>>,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        to: &mut Conn,
-        writer: &mut Writer,
-    ) -> Result<bool, EarlyEnd> {
-        let ledger = locked(&self.ledger).clone();
-        let again = self.fk_groups().to_begin_again(|table| match verdicts.get(table) {
-            None => CopyState::Done,
-            Some(Some(CopyDecision::GoesOn)) if ledger.is_partially_copied(table) => CopyState::Partial,
-            Some(Some(CopyDecision::GoesOn)) => CopyState::NotCopied,
-            Some(Some(CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count) | None) => {
-                CopyState::Changed
-            }
-        });
-        let mut is_any_marked = false;
-        for (name, routed) in again.iter().filter_map(|name| tables.get_key_value(name)) {
-            if self.own_rows(name, routed, to).await? != OwnRows::Yes {
-                continue;
-            }
-            let Some(row) = ledger.row_to_begin_again(name) else { continue };
-            info!(table = %name, "foreign keys need the table at the new snapshot position");
-            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
-            locked(&self.ledger).put(row);
-            is_any_marked = true;
-        }
-        Ok(is_any_marked)
-    }
-
-    /// All rows of the target table are this copy's if it was empty when the copy was planned, and has no more rows than the copy
-    /// has written.
-    pub(super) async fn own_rows(
-        &self,
-        name: &TableName,
-        routed: &RoutedTable,
-        to: &mut Conn,
-    ) -> Result<OwnRows, Error> {
-        let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
-        let n_written = locked(&self.ledger).n_written(name);
-        let are_ours = may_be_ours && !target::has_more_than(to, &routed.target.table, n_written).await?;
-        Ok(if are_ours { OwnRows::Yes } else { OwnRows::No })
-    }
-
-    /// Decides whether a table that is partially copied continues or begins again.
-    ///
-    /// # Errors
-    /// The table has to begin again, but its target may hold rows of others.
-    async fn evaluate(
+    /// Why an unfinished table cannot continue with its plan.
+    async fn obstacle(
         &self,
         name: &TableName,
         routed: &RoutedTable,
         now: &Table,
-        target: Option<&Table>,
-        begun: &BTreeSet<&TableName>,
+        there: Option<&Table>,
         to: &mut Conn,
-    ) -> Result<CopyDecision, Error> {
+    ) -> Result<Option<String>, Error> {
+        const ALTERED: &str = "it was altered or replaced in the source";
         let then = self.known.get(name);
-        let mut unfinished = Unfinished {
-            then: then.map(|then| &then.table_def),
-            now,
-            same_table: then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity)),
-            is_invalidated: self.changed.contains(name)
-                || locked(&self.ledger).must_begin_again(name)
-                || self.needs_binary(name, target),
-            target,
-            copied: self.copied(name, routed, begun),
-            own_rows: OwnRows::NotCounted,
-            checks_parents: checks_foreign_keys(&self.ownership.config),
-        };
-        let mut verdict = revision::evaluate(&unfinished);
-        if verdict == CopyDecision::Count {
-            unfinished.own_rows = self.own_rows(name, routed, to).await?;
-            verdict = revision::evaluate(&unfinished);
+        if self.ledger().must_begin_again(name) {
+            let was_interrupted = self.ledger().n_written(name) > 0;
+            let reason = self.order.one_view(name).filter(|_| was_interrupted);
+            return Ok(Some(
+                reason.map_or("a DDL has changed its key, its name or a foreign key".to_owned(), |it| it.to_string()),
+            ));
         }
-        if unfinished.copied.own && unfinished.same_table == SameTable::Likely {
-            warn!(
-                table = %name,
-                continues = verdict == CopyDecision::GoesOn,
-                "the source does not report whether the table was emptied meanwhile; \
-                 with the privilege PROCESS its copy could go on for certain"
-            );
-        }
-        match verdict {
-            CopyDecision::GoesOn | CopyDecision::BeginsAgain => Ok(verdict),
-            CopyDecision::Refused | CopyDecision::Count => {
-                Err(Error::CannotEmpty { table: name.clone(), target: routed.target.table.clone() })
+        let same_table = then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity));
+        let is_begun = self.ledger().is_partially_copied(name);
+        let reason = match self.kind {
+            RoundKind::First | RoundKind::Later if self.needs_binary(name, there) => {
+                Some("a column was added to `binary-columns`")
             }
+            // Replication has applied all DDL, so this only guards against one that the binlog lacks.
+            RoundKind::Later | RoundKind::TableCopy | RoundKind::Repair => {
+                let has_other_key =
+                    |then: &PlannedTable| can_locate(&then.table_def) && !has_same_key(&then.table_def, now);
+                (is_begun && then.is_some_and(has_other_key)).then_some(ALTERED)
+            }
+            RoundKind::First if same_table == SameTable::No || self.changed.contains(name) => Some(ALTERED),
+            RoundKind::First if !then.is_some_and(|then| revision::same_rows(&then.table_def, now)) => Some(ALTERED),
+            RoundKind::First => {
+                (is_begun && same_table == SameTable::Likely && self.owns_rows(name, routed, to).await?)
+                    .then_some("DM needs the PROCESS privilege to rule out a TRUNCATE")
+            }
+        };
+        Ok(reason.map(str::to_owned))
+    }
+
+    /// Stores that the table's rows are stale, before any is deleted. Returns false if the caller has to delete them.
+    ///
+    /// # Errors
+    /// The target may hold rows of others.
+    async fn restart(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        reason: &str,
+        to: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<bool, EarlyEnd> {
+        let Some(row) = self.ledger().row_to_begin_again(name) else { return Ok(true) };
+        let deletes = self.kind != RoundKind::TableCopy;
+        if deletes && !self.owns_rows(name, routed, to).await? {
+            return Err(Error::CannotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
         }
+        writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
+        self.ledger().put(row);
+        let cause = locked(&self.copier.interruption).as_ref().map(|error| format!(" (interrupted by: {error})"));
+        let reason = format!("{reason}{}", cause.unwrap_or_default());
+        info!(table = %name, reason, "the table is copied again from its beginning");
+        self.ownership.context.cell.announce(|view| {
+            let restarts = view.progress.restarted_tables.entry(name.clone()).or_default();
+            *restarts = (restarts.0 + 1, reason);
+        });
+        Ok(deletes)
+    }
+
+    /// Whether this task has written all rows of the target table.
+    pub(super) async fn owns_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<bool, Error> {
+        let (known, n_written) = (self.known.get(name), self.ledger().n_written(name));
+        // A RENAME may have brought the older rows of another target table.
+        let may_be_renamed = n_written == 0 && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
+        let n_ours = match known {
+            _ if !routed.is_alone || may_be_renamed || known.is_some_and(|it| !it.found_empty) => 0,
+            _ if self.kind == RoundKind::First => n_written,
+            Some(known) if n_written > 0 && self.needs_one_view(name, &known.table_def) => n_written,
+            // Replication has inserted an unknown number of rows.
+            Some(_) | None => return Ok(true),
+        };
+        Ok(!target::has_more_than(to, &routed.target.table, n_ours).await?)
     }
 
     /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
@@ -393,7 +362,7 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<bool, EarlyEnd> {
         let target = &routed.target.table;
-        let there = found.map(|found| found.table_def.clone()).map(|there| self.indexes.complete(target, there));
+        let there = found.map(|found| found.table_def.clone()).map(|there| self.copier.indexes.complete(target, there));
         let is_empty = found.is_none_or(|found| !found.has_rows);
         // The target's table was created from the translated definition.
         let translated = |table: &Table| {
@@ -406,9 +375,14 @@ impl SnapshotRun<'_> {
             now: &translated(now),
             target: there.as_ref(),
             is_alone: routed.is_alone,
-            is_partially_copied: locked(&self.ledger).is_partially_copied(name),
+            is_partially_copied: self.ledger().is_partially_copied(name),
             is_empty,
             needs_binary: self.needs_binary(name, there.as_ref()),
+        };
+        // Once replication runs, it alters the target table itself.
+        let leftover = Leftover {
+            now: if self.kind == RoundKind::First { leftover.now } else { leftover.target.unwrap_or(leftover.now) },
+            ..leftover
         };
         match revision::clear(&leftover) {
             Clearing::Nothing => return Ok(is_empty),
@@ -421,7 +395,7 @@ impl SnapshotRun<'_> {
             }
             Clearing::Delete => {
                 warn!(table = %name, %target, "emptying the target table to copy it again");
-                self.delete_rows(target, writer).await?;
+                return self.delete_rows(target, writer).await;
             }
         }
         Ok(true)
@@ -434,28 +408,38 @@ impl SnapshotRun<'_> {
         table.is_some_and(|it| self.ownership.translator.binary_columns.are_pending(name, it))
     }
 
-    async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {
-        let delete = SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"));
-        loop {
-            let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(WriteRefusal::into_early_end)?;
-            if affected.first() == Some(&0) {
-                return Ok(());
-            }
+    /// Returns false if rows are left because the view must not stay open any longer.
+    async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<bool, EarlyEnd> {
+        let (delete, since) = ([SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"))], Instant::now());
+        while writer
+            .write(&delete)
+            .await
+            .map_err(WriteRefusal::into_early_end)?
+            .first()
+            .is_none_or(|n| *n == EMPTY_ROWS)
+        {
             if self.stop.is_requested() {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
+            if self.follows_binlog() && since.elapsed() > self.ownership.config.dump.max_view_age / 2 {
+                return Ok(false);
+            }
         }
+        Ok(true)
     }
 
     /// Records the source's estimates of the planned tables' sizes, for the progress shown in the status.
     pub(super) fn estimate(&self, tables: &BTreeMap<TableName, RoutedTable>, view: &SnapshotPosition) {
-        let mut estimated = Estimated { view: view.clone(), ..Estimated::default() };
-        let ledger = locked(&self.ledger);
+        let ledger = self.ledger();
+        // A task that reads no binlog reports the position from which none of the changes is missing.
+        let oldest = ledger.oldest_position().filter(|_| self.kind == RoundKind::First);
+        let mut estimated =
+            Estimated { view: oldest.map_or_else(|| view.clone(), |(it, _)| it), ..Estimated::default() };
         for routed in ledger.tables().filter_map(|table| tables.get(table)) {
             estimated.tables.insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
         }
         drop(ledger);
-        *locked(&self.estimated) = estimated;
+        *locked(&self.copier.estimated) = estimated;
     }
 
     fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {

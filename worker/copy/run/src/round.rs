@@ -1,29 +1,29 @@
-//! One round of the copy: opens a view of the source, plans, and copies all chunks that are left with that view.
+//! Runs one round: plans, and copies chunks from one view until none is left or the view has reached its limit.
 //!
-//! A round ends early when it loses its view or when a table has changed. The next round has another view, so the rest
-//! of the tables has another snapshot position.
+//! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
 };
 
 use dm_config::task::OnDuplicate;
 use dm_copy_plan::{
-    copy::{Copy, Verb},
+    copy::Copy,
     duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
     ledger::ChunkJob,
-    revision,
-    snapshot_positions::{self, PartiallyCopied},
-    timeline::SnapshotPosition,
+    position::SnapshotPosition,
 };
 use dm_ddl::table::Table;
-use dm_feed::read_view;
+use dm_fence::ProgressRow;
 use dm_model::{
     TableName,
-    error::{Report, Retry},
+    error::{Chain, Report, Retry},
 };
-use dm_row::{literal::Dialect, mapping::Spec};
+use dm_row::{
+    literal::Dialect,
+    mapping::{Mapping, Spec},
+};
 use dm_rules::reachability::Reachability;
 use dm_subtask::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
@@ -35,21 +35,16 @@ use dm_subtask::{
 use dm_translate::Feature;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::{
-    SnapshotRun,
-    copy::{CopyRound, DuplicateRules, PairEnd, SharedScans, TableCopy, locked, pair},
+    Round, RoundKind, View,
+    copy::{CopyRound, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
     error::Error,
-    identity,
     plan::RoutedTable,
     planned_table::PlannedTable,
-    snapshot::{self, ReadView},
-    source, target,
+    show_duplicates, target, view_limit,
 };
-
-/// How often the list of tables may change while a view is opened.
-const LIST_TRIES: u32 = 5;
 
 #[allow(clippy::large_enum_variant, reason = "one value in a round")]
 pub(super) enum RoundEnd {
@@ -58,136 +53,74 @@ pub(super) enum RoundEnd {
     Again(Option<Error>),
 }
 
-impl SnapshotRun<'_> {
-    /// The full copy calls this until it returns `Complete`. `ownership` holds the subtask's configuration and
-    /// connectors. An `EarlyEnd` stops the copy: on request (`Drained`), because another worker took over (`Fenced`),
-    /// or with an error.
-    pub(super) async fn round(&mut self) -> Result<RoundEnd, EarlyEnd> {
-        let opened = tokio::select! {
-            biased;
-            () = self.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
-            opened = self.open_view() => opened,
-        };
-        let (mut view, tables) = match opened {
-            Ok(opened) => opened,
-            Err(error) if error.retry() == Retry::Backoff => return Ok(RoundEnd::Again(Some(error))),
-            Err(error) => return Err(error.into()),
+impl Round<'_> {
+    /// Copies unfinished chunks of `tables` through the progress rows `rows`. Their stream must be closed, with exactly
+    /// the view's position stored (exactly-once.md rule 11). Returns whether the copy has advanced.
+    ///
+    /// # Errors
+    /// Also `UnitEnd::Drained` after a stop. A commit may then still be in flight, until `rows` are closed.
+    pub async fn copy(
+        mut self,
+        view: View,
+        tables: &BTreeSet<TableName>,
+        rows: Vec<ProgressRow>,
+    ) -> Result<bool, EarlyEnd> {
+        self.rows = rows;
+        self.load_stored(&mut self.target_conn().await?).await?;
+        let before = self.ledger().clone();
+        let end = Box::pin(self.run(view, tables)).await?;
+        match (end, *self.ledger() != before) {
+            (RoundEnd::Again(Some(error)), false) => Err(Report::of(&error, Retry::Backoff).into()),
+            (RoundEnd::Again(_) | RoundEnd::Complete, has_advanced) => Ok(has_advanced),
+        }
+    }
+
+    /// A round for all tables of the source, before replication has begun.
+    pub(super) async fn copy_all(&mut self) -> Result<RoundEnd, EarlyEnd> {
+        if self.follows_binlog() && self.splits.is_empty() {
+            self.split(None).await?;
+        }
+        let view = match self.unless_stopped(Box::pin(self.open_view(None))).await? {
+            Err(error) if error.retry() == Retry::Backoff => return Ok(self.interrupted(Some(error))),
+            opened => opened?,
         };
         dm_subtask::fail_point::pass("view");
-        if self.ownership.config.mode.has_sync() && view.snapshot_position.location.is_empty() {
-            return Err(Error::NoBinlog.into());
-        }
+        let gone = Vec::from_iter(self.known.keys().filter(|name| !view.tables.contains_key(name)));
+        let ignored = &self.ownership.rules.ignored_columns;
+        ignored.check_list(&Vec::from_iter(view.tables.keys()), &gone).map_err(Error::from)?;
+        let planned = self.ledger().tables().cloned().collect();
+        Box::pin(self.run(view, &planned)).await
+    }
+
+    async fn run(&mut self, mut view: View, tables: &BTreeSet<TableName>) -> Result<RoundEnd, EarlyEnd> {
         let mut to = self.target_conn().await?;
         // It is idle while the source's tables are split. A lost connection shows in the next query.
         let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
-        let targets = tables.values().map(|routed| routed.target.table.clone()).collect();
+        let targets = view.table_defs.keys().map(|it| view.tables[it].target.table.clone()).collect();
         if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
             return Err(Error::from(found).into());
         }
-        let (copies, targets) = match view.readers.first_mut() {
-            Some(from) => self.prepare(&tables, from, &mut to).await?,
-            None => Default::default(),
-        };
-        // If the connection does not close, the server ends it.
-        let _ = to.disconnect().await;
-        self.estimate(&tables, &view.snapshot_position);
-        if self.stop.is_requested() {
-            return Err(EarlyEnd::End(UnitEnd::Drained));
-        }
-        let duplicates = self.duplicate_rules(&tables, targets);
-        self.copy(view, copies, duplicates).await
-    }
-
-    /// Opens a view for which the list of tables is complete.
-    async fn open_view(&self) -> Result<(ReadView, BTreeMap<TableName, RoutedTable>), Error> {
-        let ownership = self.ownership;
-        let mut conn = ownership.source.connector.connect().await?;
-        match conn.query_drop("SET SESSION information_schema_stats_expiry = 0").await {
-            // Only MySQL caches estimates.
-            Ok(()) | Err(mysql_async::Error::Server(_)) => {}
-            Err(error) => return Err(Error::Read(error)),
-        }
-        // A view lacks the rows of prepared XA transactions, whose row events precede its position. So wait until they
-        // commit or roll back. Only the first view needs this, because replication reads the binlog from there.
-        let is_first = locked(&self.ledger).timeline()?.newest().is_none();
-        if ownership.config.mode.has_sync() && is_first {
-            read_view::prepared_xa::wait_for_decisions(&mut conn).await?;
-        }
-        let mut opened = None;
-        // The table list is not part of a snapshot. Read it before and after opening the view, and retry until both
-        // agree.
-        for _ in 0..LIST_TRIES {
-            let before = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
-            // A table's identity reveals that it was truncated or replaced.
-            let identities = identity::all(&mut conn).await?;
-            let names: Vec<TableName> = before.iter().map(|entry| entry.name.clone()).collect();
-            let (n, consistency) = (self.options.n_pairs, self.options.consistency);
-            // `timeline` has the positions of earlier rounds. The new view must include the newest (`go_on_from`),
-            // which it may not after a failover to a lagging replica. For MariaDB, `server_with` asks the server
-            // beforehand whether it has executed those GTIDs.
-            let timeline = locked(&self.ledger).timeline()?;
-            let server_with_copy = snapshot::server_with(&mut conn, timeline.newest()).await?;
-            let mut view = snapshot::open(&ownership.source, &ownership.context.cell, n, consistency, &names).await?;
-            if let Some(newest) = timeline.newest()
-                && !view.snapshot_position.go_on_from(newest, server_with_copy.as_deref())
-            {
-                let (server, copied) = (view.snapshot_position.server, newest.location.clone());
-                return Err(Error::NotSeen { server, copied });
-            }
-            let after = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
-            let later = identity::all(&mut conn).await?;
-            if after.iter().map(|entry| &entry.name).eq(names.iter())
-                && names.iter().all(|name| identities.get(name) == later.get(name))
-            {
-                opened = Some((view, after, identities));
-                break;
-            }
-            info!("tables came, went or changed while the view was opened; opening another");
-        }
-        // As above.
-        let _ = conn.disconnect().await;
-        let (view, entries, identities) = opened.ok_or(Error::ListMoves)?;
-        let tables = self.route(entries, identities)?;
-        let gone: Vec<&TableName> = self.known.keys().filter(|name| !tables.contains_key(name)).collect();
-        ownership.rules.ignored_columns.check_list(&Vec::from_iter(tables.keys()), &gone)?;
-        Ok((view, tables))
-    }
-
-    /// Plans, and prepares the copy of what is left. Also returns the definition of each such table's target.
-    async fn prepare(
-        &mut self,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        from: &mut Conn,
-        to: &mut Conn,
-    ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
         let mut writer = self.writer(0)?;
-        let planned = self.plan(tables, from, to, &mut writer).await;
+        let planned = Box::pin(self.plan(&mut view, tables, &mut to, &mut writer)).await;
         self.park(writer).await;
-        planned?;
-        let to_defer = self.tables_to_defer(tables, to).await?;
-        let unfinished: Vec<TableName> = {
-            let ledger = locked(&self.ledger);
-            ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
-        };
-        let (mut wanted, mut changed) = (Vec::new(), Vec::new());
-        for name in unfinished {
-            let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
-            let now = source::table_def(from, &name).await?;
-            // Releases the metadata lock, so that DDL in the source need not wait. The view stays open.
-            read_view::release(from).await.map_err(Error::Read)?;
-            // Create the target table only from the planned definition (`known`). A later round recognizes the table as
-            // this copy's by that definition, before it drops and re-creates it.
-            let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.table_def, now)) else {
-                info!(table = %name, "the table changed after it was planned");
-                changed.push(name);
-                continue;
-            };
-            wanted.push(target::Wanted { table: &routed.entry.name, create_sql, target: &routed.target.table });
+        let mut ready = planned?;
+        self.order.sort(&mut ready);
+        let (mut wanted, mut jobs) = (Vec::new(), VecDeque::new());
+        for table in &ready {
+            let (routed, (create_sql, now)) = (&view.tables[table], &view.table_defs[table]);
+            let known = PlannedTable::updated(self.known.get(table), now, &routed.identity);
+            self.known.insert(table.clone(), known);
+            wanted.push(target::Wanted { table, create_sql: create_sql.clone(), target: &routed.target.table });
+            jobs.extend(self.ledger().jobs(table).map_err(Error::from)?);
         }
-        let prepared = self.create_targets(tables, &wanted, to).await?;
-        self.changed.extend(changed);
+        let to_defer = self.tables_to_defer(&view.tables, &mut to).await?;
+        let (copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
+        let _closed = to.disconnect().await;
         self.defer_indexes(to_defer).await?;
-        Ok(prepared)
+        self.estimate(&view.tables, &view.position);
+        let n_pairs = jobs.len().min(self.rows.len());
+        let round = self.new_round(view.position.clone(), copies, self.duplicate_rules(&view.tables, targets), jobs);
+        self.copy_chunks(&round, view, n_pairs).await
     }
 
     /// Creates the missing target tables. Returns how each wanted table is written, and the definition of its target.
@@ -206,46 +139,6 @@ impl SnapshotRun<'_> {
         Ok((copies, targets))
     }
 
-    /// Whether earlier rounds have copied rows of this table (`own`) or of any shard of its target table (`of_shards`).
-    pub(super) fn copied(
-        &self,
-        name: &TableName,
-        routed: &RoutedTable,
-        begun_merges: &BTreeSet<&TableName>,
-    ) -> PartiallyCopied {
-        let own = locked(&self.ledger).is_partially_copied(name);
-        PartiallyCopied { own, of_shards: begun_merges.contains(&routed.target.table) }
-    }
-
-    /// The targets of several planned tables into which rows have been copied.
-    pub(super) fn begun_merges<'t>(&self, tables: &'t BTreeMap<TableName, RoutedTable>) -> BTreeSet<&'t TableName> {
-        let ledger = locked(&self.ledger);
-        let target_of = |name: &TableName| Some(&tables.get(name)?.target.table);
-        let mut seen = BTreeSet::new();
-        let merged: BTreeSet<_> = ledger.tables().filter_map(target_of).filter(|it| !seen.insert(*it)).collect();
-        let begun = ledger.tables().filter(|name| ledger.is_partially_copied(name));
-        begun.filter_map(target_of).filter(|target| merged.contains(target)).collect()
-    }
-
-    /// Splits all tables into chunks or, if rows were copied already, revises which tables continue and which start
-    /// over.
-    async fn plan(
-        &mut self,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        from: &mut Conn,
-        to: &mut Conn,
-        writer: &mut Writer,
-    ) -> Result<(), EarlyEnd> {
-        if locked(&self.ledger).has_copied_rows() {
-            self.revise(tables, from, to, writer).await?;
-        }
-        // Checked again, because `revise` may have discarded all copied rows.
-        if self.stop.is_requested() || locked(&self.ledger).has_copied_rows() {
-            return Ok(());
-        }
-        self.plan_all(tables, from, to, writer).await
-    }
-
     /// Builds the column mapping from which the table's SELECT and INSERT statements are generated.
     fn compile(
         &self,
@@ -261,7 +154,7 @@ impl SnapshotRun<'_> {
             dm_model::Flavor::MySql => Dialect::MySql,
             dm_model::Flavor::MariaDb => Dialect::MariaDb,
         };
-        let copy = Copy::build(&Spec {
+        let spec = Spec {
             source: name,
             source_table_def: table_def,
             target: &routed.target.table,
@@ -273,10 +166,17 @@ impl SnapshotRun<'_> {
             logs_generated: true,
             rewrites_json_doubles: false,
             ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
-        });
-        let copy =
-            copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
-        Ok(TableCopy { copy, identity: routed.identity.clone(), verb: Verb::Insert })
+        };
+        // Once replication runs, another shard's DDL may have added columns to the merged table.
+        let is_shard = self.kind != RoundKind::First && self.ownership.config.is_sharded();
+        let mapping = if is_shard { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
+        let refused = |source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source };
+        Ok(TableCopy {
+            copy: Copy::with_mapping(&spec, mapping.map_err(|error| refused(error.into()))?),
+            identity: routed.identity.clone(),
+            prerequisites: self.order.prerequisites(name).cloned().collect(),
+            one_view: self.needs_one_view(name, table_def).then(|| self.order.group(name).clone()),
+        })
     }
 
     /// Decides for each table what a duplicate key in the target leads to: it may come from an earlier snapshot of the
@@ -294,18 +194,22 @@ impl SnapshotRun<'_> {
             let shard = CopiedShard { name: name.clone(), table_def, extracted };
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
-        let collided = tables.iter().filter(|(name, _)| locked(&self.ledger).has_collided(name));
+        let collided = tables.iter().filter(|(name, _)| self.ledger().has_collided(name));
         let collided: BTreeSet<&TableName> = collided.map(|(_, routed)| &routed.target.table).collect();
-        let (begun, mut actions) = (self.begun_merges(tables), BTreeMap::new());
+        let begun = tables.iter().filter(|(name, _)| self.ledger().is_partially_copied(name));
+        let begun: BTreeSet<&TableName> = begun.map(|(_, routed)| &routed.target.table).collect();
+        let mut actions = BTreeMap::new();
         // A dump has one snapshot position, and its shards cannot be queried for equal keys.
         let reads_dump = self.ownership.config.mode.reads_dump();
         for (name, target) in targets {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
-            let copied = self.copied(&name, routed, &begun);
+            // A unique value can move to another row only through a second key or another shard.
+            let may_move =
+                begun.contains(&routed.target.table) && (!routed.is_alone || target.unique_keys().count() > 1);
+            let overwrites = self.ledger().chunks(&name).any(|it| it.is_replicated);
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
-                has_earlier_snapshot: !reads_dump
-                    && snapshot_positions::must_replace(&known.table_def, &target, copied),
+                has_earlier_snapshot: !reads_dump && !self.follows_binlog() && may_move,
                 // Two distinct rows may collide without this source showing it: another source may feed the target
                 // table (`way_to`), or the target has a unique key that the source lacks.
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
@@ -315,6 +219,8 @@ impl SnapshotRun<'_> {
                 has_collided: collided.contains(&routed.target.table),
             };
             let action = match self.options.on_duplicate {
+                _ if self.kind == RoundKind::Repair => DuplicateAction::Replace,
+                _ if self.kind == RoundKind::TableCopy || overwrites => DuplicateAction::Stop,
                 OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
                 // A row from an earlier snapshot may be outdated, and is replaced even if the user chose `Ignore`.
                 OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
@@ -323,35 +229,41 @@ impl SnapshotRun<'_> {
             actions.insert(name, (action, target));
         }
         DuplicateRules {
-            source: self.ownership.source.connector.clone(),
+            source: self.ownership.source.rows.clone(),
             filter: self.options.filter.clone(),
             actions,
             shards,
         }
     }
 
-    /// Copies the remaining chunks in parallel, parent tables first.
-    async fn copy(
-        &mut self,
-        view: ReadView,
-        tables: BTreeMap<TableName, TableCopy>,
-        duplicates: DuplicateRules,
-    ) -> Result<RoundEnd, EarlyEnd> {
-        let mut jobs = VecDeque::new();
-        {
-            let ledger = locked(&self.ledger);
-            for name in self.fk_groups().parents_first().into_iter().filter(|name| tables.contains_key(name)) {
-                jobs.extend(ledger.jobs(name).map_err(Error::from)?);
-            }
-        }
-        let n_pairs = view.readers.len().min(jobs.len()).min(self.rows.len());
-        let round = self.new_round(view.snapshot_position, tables, duplicates, jobs);
-        let mut pairs = JoinSet::new();
+    async fn copy_chunks(&mut self, round: &Arc<CopyRound>, view: View, n_pairs: usize) -> Result<RoundEnd, EarlyEnd> {
+        let (mut pairs, mut limit) = (JoinSet::new(), None);
         for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {
-            let writer = self.writer(index)?;
-            pairs.spawn(pair(Arc::clone(&round), reader, writer));
+            pairs.spawn(pair(Arc::clone(round), reader, self.writer(index)?));
         }
-        self.join_pairs(&round, pairs).await
+        let (ownership, is_limited) = (self.ownership, self.follows_binlog());
+        let mut joined = Box::pin(self.join_pairs(round, pairs));
+        let end = tokio::select! {
+            biased;
+            end = &mut joined => end,
+            reached = Box::pin(view_limit::reached(ownership, view.opened_at)), if is_limited => {
+                limit = Some(reached);
+                round.jobs.expire();
+                joined.await
+            }
+        };
+        let view_age_ms = dm_subtask::log_field::millis(view.opened_at.elapsed());
+        info!(location = %view.position.location, view_age_ms, limit, "round ended");
+        end
+    }
+
+    fn interrupted(&self, error: Option<Error>) -> RoundEnd {
+        let cause = error.as_ref().map(|error| Chain(error).to_string());
+        if let Some(error) = &cause {
+            warn!(error, "going on with a new view of the source");
+        }
+        *locked(&self.copier.interruption) = cause;
+        RoundEnd::Again(error)
     }
 
     pub(super) fn new_round(
@@ -372,11 +284,11 @@ impl SnapshotRun<'_> {
             tables,
             duplicates,
             statement_bytes,
-            n_shrinks: self.n_shrinks,
+            n_shrinks: self.copier.n_shrinks.load(Ordering::Relaxed),
             scans: SharedScans::of(&jobs),
-            jobs: Mutex::new(jobs),
+            jobs: Jobs::new(jobs),
             changed: Mutex::new(BTreeSet::new()),
-            ledger: Arc::clone(&self.ledger),
+            ledger: Arc::clone(&self.copier.ledger),
             cell: self.ownership.context.cell.clone(),
         })
     }
@@ -406,12 +318,15 @@ impl SnapshotRun<'_> {
                 PairEnd::Done | PairEnd::Drained => continue,
                 PairEnd::ReaderLost(error) => lost = Some(Error::Read(error)),
                 PairEnd::TooLarge(error) => {
-                    self.n_shrinks = round.n_shrinks + 1;
+                    self.copier.n_shrinks.store(round.n_shrinks + 1, Ordering::Relaxed);
                     lost = Some(error);
                 }
                 PairEnd::Left(early_end) => left = Some(worse(left.take(), early_end)),
             }
             round.stop.drain.cancel();
+        }
+        if self.kind != RoundKind::Repair {
+            show_duplicates(&round.cell, &round.ledger);
         }
         if let Some(early_end) = left {
             return Err(early_end);
@@ -422,10 +337,10 @@ impl SnapshotRun<'_> {
         let changed = std::mem::take(&mut *locked(&round.changed));
         let is_changed = !changed.is_empty();
         self.changed.extend(changed);
-        if lost.is_none() && !is_changed && locked(&self.ledger).is_complete() {
+        if lost.is_none() && !is_changed && self.ledger().is_complete() {
             return Ok(RoundEnd::Complete);
         }
-        Ok(RoundEnd::Again(lost))
+        Ok(self.interrupted(lost))
     }
 }
 

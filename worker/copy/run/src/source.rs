@@ -66,20 +66,9 @@ pub(super) fn parse(table: &TableName, create_sql: &str) -> Result<Table, Error>
     parsed.map(|(_, _, table_def)| table_def).map_err(|source| Error::TableDef { table: table.clone(), source })
 }
 
-/// As [`split`], for the full copy's plan: a large table without a key gets several unbounded chunks, which must be
-/// fed from one [shared scan](super::copy::SharedScans).
-pub(super) async fn plan_chunks(
-    conn: &mut Conn,
-    table: &TableName,
-    table_def: &Table,
-    entry: &TableEntry,
-    options: &CopyOptions,
-) -> Result<Vec<Chunk>, Error> {
-    let mut chunks = split(conn, table, table_def, entry, options).await?;
-    if ChunkKey::of(table_def).is_none() {
-        chunks.resize(options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes }), Chunk::ALL);
-    }
-    Ok(chunks)
+/// Whether the table is expected to need several chunks.
+pub(super) fn is_large(entry: &TableEntry, options: &CopyOptions) -> bool {
+    entry.data_bytes > options.chunk_bytes_of(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
 }
 
 /// Splits a table into chunks, with the connection's view.
@@ -112,7 +101,7 @@ pub(super) async fn split(
         }
         return Ok(ranges.finish());
     }
-    if estimate.n_bytes <= chunk_bytes {
+    if !is_large(entry, options) {
         return Ok(vec![Chunk::ALL]);
     }
     let mut probes = Probes::new(table, table_def, &key, filter, estimate.chunk_rows(chunk_bytes));

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
-use dm_mysql::{ServerFacts, SingleStatement, pipeline, schema};
-use dm_rules::route::RouteTarget;
+use dm_mysql::{Purpose, ServerFacts, SingleStatement, pipeline, schema};
+
 use dm_subtask::{ownership::Ownership, target::refuse_engine};
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
@@ -143,19 +143,24 @@ pub(super) async fn create_sequence(
     Ok(run(to, &format!("SELECT SETVAL({}, {next}, 0)", to_name(name))).await?)
 }
 
-/// The target table's definition. The table is created first if it is missing.
-pub(super) async fn ensure_table(
-    to: &mut Conn,
-    table: &TableName,
-    create_sql: &str,
-    target: &RouteTarget,
-    ownership: &Ownership,
-) -> Result<Table, Error> {
-    let wanted = [Wanted { table, create_sql: create_sql.to_owned(), target: &target.table }];
-    Ok(ensure_tables(to, &wanted, ownership).await?.pop().expect("invariant: each wanted table has a definition"))
+/// The target table's definition. Database and table are created first if they are missing.
+pub(super) async fn ensure_table(wanted: Wanted<'_>, ownership: &Ownership) -> Result<Table, Error> {
+    let mut to = ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?;
+    let Wanted { table, create_sql, target } = &wanted;
+    let schemas = [(table.schema.clone(), target.schema.clone())];
+    ensure_schemas(&mut ownership.source.connector.connect().await?, &mut to, ownership, &schemas, &[]).await?;
+    let is_new = table_def(&mut to, target).await?.is_none();
+    let there = ensure_tables(&mut to, std::slice::from_ref(&wanted), ownership).await?.pop();
+    if is_new && let Ok((_, warnings)) = ownership.translator.translate_create(create_sql, &table.schema) {
+        for warning in warnings {
+            ownership.context.cell.recent_ddls().push_translation(&format!("{table}: {warning}"));
+        }
+    }
+    let _closed = to.disconnect().await;
+    Ok(there.expect("invariant: each wanted table has a definition"))
 }
 
-/// As [`ensure_table`] for each table, in order. A target of several tables is created from the first.
+/// Creates the missing target tables, each from its first source table, and returns all definitions in order.
 pub(super) async fn ensure_tables(
     to: &mut Conn,
     wanted: &[Wanted<'_>],
@@ -236,7 +241,7 @@ pub(super) async fn table_defs<'a>(
 }
 
 /// Lower case by single characters, as in a server with `lower_case_table_names`.
-fn fold(name: &str) -> String {
+pub(super) fn fold(name: &str) -> String {
     name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
 }
 

@@ -8,10 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use dm_copy_plan::{overlap_filter::Copied, timeline::SnapshotPosition};
+use dm_copy_plan::{coverage::Unfinished, position::SnapshotPosition};
 use dm_ddl::{Timestamps, table::SourceCharsets};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
-use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
+use dm_model::{Flavor, GtidSet, SourceId, TableName};
 use dm_original_checkpoint::replay::Replay;
 use dm_projection::IgnoredColumns;
 use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
@@ -149,14 +149,14 @@ impl Default for Limits {
 /// The state that takeover found, from which a run starts.
 #[derive(Debug)]
 pub struct Start {
-    /// With the location filled in: for a fresh subtask its start (task `meta`, or the snapshot's oldest position).
+    /// With the location filled in: for a fresh subtask its start (task `meta`, or the copy's first read view).
     pub resume: Resume,
     /// All progress rows, for the GTIDs that go with their committed-above sets.
     pub rows: Vec<ProgressRow>,
     /// All of `dm_table_structure`, in any order.
     pub table_defs: Vec<StoredTableDef>,
-    /// The binlog positions at which the full copy read the tables; earlier changes are skipped.
-    pub copied: Copied,
+    /// The tables whose copy is not finished. Only changes of their covered rows are applied.
+    pub unfinished: Unfinished,
     /// The source's tables that have foreign keys now.
     pub children: Vec<TableName>,
     /// XA transactions that were prepared and are not decided yet, with their events.
@@ -168,9 +168,7 @@ impl Start {
     /// GTIDs that may be after the location, and that the source must have: those of committed transactions, and those of
     /// the snapshots that the stream has to find.
     pub fn gtids_ahead(&self) -> Vec<GtidSet> {
-        // The full copy's newest snapshot matters only if some table's changes are filtered against the copy.
-        let copy = self.copied.timeline.newest().filter(|_| !self.copied.filters.is_empty());
-        let snapshots = copy.into_iter().chain(self.role.before_copy.as_ref().map(|it| &it.snapshot));
+        let snapshots = self.role.before_copy.iter().map(|it| &it.snapshot);
         let positions = snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
         self.resume.committed_above_gtid.iter().cloned().chain(positions).collect()
     }
@@ -191,6 +189,10 @@ pub struct StreamRole {
     pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
     /// The tables to compare with the source, because a DDL has generated values for their rows.
     pub to_check: crate::table_check::TablesToCheck,
+    /// Target tables that still lack deferred indexes. A DDL that names one waits until the stream is restarted.
+    pub deferred_indexes: BTreeSet<TableName>,
+    /// The initial [`Input::StopAt`](crate::engine::Input::StopAt).
+    pub stop_at: Option<SnapshotPosition>,
 }
 
 /// The bounds of a stream that replays key changes up to the snapshot of a table's copy. It executes no DDL.
@@ -199,26 +201,4 @@ pub struct BeforeCopy {
     pub snapshot: SnapshotPosition,
     /// The main stream has committed everything up to here.
     pub main_watermark: SequenceNumber,
-}
-
-impl BeforeCopy {
-    /// Whether a stream that has read up to here has read exactly the snapshot's transactions.
-    pub fn is_at(&self, server: &str, read: &Location) -> bool {
-        let SnapshotPosition { server: own, location } = &self.snapshot;
-        (own == server && read.position == location.position)
-            || (read.gtid.as_ref().is_some_and(|set| !set.is_empty()) && read.gtid == location.gtid)
-    }
-
-    /// Whether a stream that has read up to `read` has read at least the snapshot's transactions.
-    pub(crate) fn is_reached(&self, server: &str, read: &Location) -> bool {
-        let SnapshotPosition { server: own, location } = &self.snapshot;
-        let has_all = || {
-            read.gtid
-                .as_ref()
-                .zip(location.gtid.as_ref())
-                .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(&all.to_position()))
-        };
-        let order = read.position.try_cmp(&location.position).filter(|_| own == server);
-        self.is_at(server, read) || order.map_or_else(has_all, std::cmp::Ordering::is_gt)
-    }
 }

@@ -23,6 +23,7 @@ mod streams;
 
 use std::sync::Arc;
 
+use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Location, UnixMillis};
 use dm_schema::schema_versions::SchemaVersions;
@@ -61,6 +62,10 @@ pub struct Engine {
     is_settling: bool,
     /// Reading pauses after this transaction, so that two streams can meet there. Set by [`Input::ReadUntil`].
     limit: Option<SequenceNumber>,
+    /// Reading stops here, so that a round of the copy can begin. Set by [`Input::StopAt`].
+    stop_at: Option<SnapshotPosition>,
+    /// [`Engine::take_stopped`] has returned `stop_at`.
+    is_stop_reported: bool,
     /// Everything readable goes into one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel
     /// out ([`StreamRole::combines`]).
     combines: bool,
@@ -95,6 +100,8 @@ impl Engine {
         Self {
             // A catch-up stream never passes the main stream.
             limit: (start.role.stream != StreamId::MAIN).then_some(start.resume.low_watermark),
+            stop_at: start.role.stop_at.take(),
+            is_stop_reported: false,
             combines: start.role.combines,
             committer: Committer::new(Arc::clone(&config), &start, stored),
             reader: Reader::new(config, start),
@@ -166,6 +173,7 @@ impl Engine {
             Input::Archived { number, events } => self.reader.xa.archived(number, events),
             Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
             Input::ReadUntil(limit) => self.limit = limit,
+            Input::StopAt(position) => (self.stop_at, self.is_stop_reported) = (position, false),
             Input::Returned(tables) => self.reader.take_back(tables),
             Input::MainWatermark { reached, tables, history } => {
                 self.reader.detached.main_has_reached(reached, tables, history)
@@ -260,12 +268,12 @@ impl Engine {
         }
     }
 
-    /// Why no event may be read now: a source failover, the position in `limit`, or too much uncommitted work.
+    /// Why no event may be read now: a source failover, `limit` or `stop_at`, or too much uncommitted work.
     fn limit_reached(&self) -> Option<Blocked> {
         if self.is_settling {
             return Some(Blocked::TooFarAhead);
         }
-        if self.is_at_limit() {
+        if self.is_at_limit() || self.is_at_stop() {
             return Some(Blocked::OtherStream);
         }
         self.committer.limit_reached(self.reader.n_bytes())
@@ -275,7 +283,7 @@ impl Engine {
     /// sent as soon as everything is committed.
     fn idle_progress(&self) -> IdleProgress {
         match self.ending {
-            Ending::Running if !self.is_settling => IdleProgress::EveryFewSeconds,
+            Ending::Running if !self.is_settling && !self.is_at_stop() => IdleProgress::EveryFewSeconds,
             Ending::Running | Ending::Draining | Ending::Stopping(_) | Ending::Ended => IdleProgress::WhenSettled,
         }
     }

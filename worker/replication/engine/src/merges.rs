@@ -49,7 +49,7 @@ impl Merges {
     }
 
     /// The targets that DROP TABLE and TRUNCATE must spare even if only one shard is left. `recorded` are those that the
-    /// full copy or the shard-DDL lock has recorded as merged.
+    /// shard-DDL lock has recorded as merged.
     ///
     /// The targets merged at the start count too, except in a task that has no lock and has listed its tables: that
     /// task knows exactly which shards exist at each DDL.

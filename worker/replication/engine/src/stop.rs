@@ -76,9 +76,7 @@ pub enum Error {
         "only the target shows the foreign keys that {table} had at this position, and it cannot be determined which source table its parent {parent} stands for"
     )]
     ParentUnknown { table: TableName, parent: TableName },
-    #[error(
-        "a foreign key changes rows of {table}, but they cannot be found: the copy read them and their parents at different times"
-    )]
+    #[error("a foreign key changes rows of {table}, but they cannot be found while the copy is unfinished")]
     FkGroupApart { table: TableName },
     #[error("the statement does not name its XA transaction as servers do")]
     XidUnreadable,
@@ -95,12 +93,6 @@ pub enum Error {
         table: TableName,
         #[source]
         source: mapping::Error,
-    },
-    #[error("cannot determine whether the snapshot holds a change of {table}")]
-    OverlapFilter {
-        table: TableName,
-        #[source]
-        source: dm_copy_plan::overlap_filter::Error,
     },
     #[error("the event filter refuses event {}: {rule}", .event.map_or("query", dm_rules::EventName::as_str))]
     Filter { rule: String, event: Option<dm_rules::EventName> },
@@ -126,10 +118,6 @@ pub enum Error {
     Unreadable { charset: &'static str },
     #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
     HalfFiltered { table: TableName, filtered: TableName },
-    #[error(
-        "the full copy has read {table} before this exchange of rows and {later} after it, so {table} has to be copied again"
-    )]
-    HalfCopied { table: TableName, later: TableName },
     #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
@@ -225,13 +213,9 @@ impl Coded for Error {
                 Level::High,
                 "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
             ),
-            Self::FkGroupApart { .. } => Code::new(
-                60036,
-                SyncUnit,
-                Upstream,
-                Level::High,
-                "empty the target tables and copy them again (`start-task --remove-meta`): the copy was interrupted, and parents changed in between",
-            ),
+            Self::FkGroupApart { .. } => {
+                Code::new(60036, SyncUnit, Upstream, Level::High, "none is needed: DM copies this table again")
+            }
             Self::XidUnreadable => Code::new(60025, SyncUnit, Upstream, Level::High, SKIP),
             Self::Map {
                 source:
@@ -240,7 +224,7 @@ impl Coded for Error {
                     | mapping::Error::SystemVersioned { .. }),
                 ..
             } => source.code(),
-            Self::NoTableDef { .. } | Self::Map { .. } | Self::OverlapFilter { .. } => Code::new(
+            Self::NoTableDef { .. } | Self::Map { .. } => Code::new(
                 36027,
                 SyncUnit,
                 Internal,
@@ -315,7 +299,7 @@ impl Coded for Error {
                 Level::High,
                 "use `binlog replace` with the statement as it was meant, or `binlog skip` where it need not be in the target",
             ),
-            Self::HalfFiltered { .. } | Self::HalfCopied { .. } => Code::new(
+            Self::HalfFiltered { .. } => Code::new(
                 60030,
                 SyncUnit,
                 Upstream,

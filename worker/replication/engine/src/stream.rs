@@ -8,7 +8,6 @@
 //! commit. The results go into checkpoints and error messages.
 
 use dm_binlog::Header;
-use dm_copy_plan::timeline::ChangePosition;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};
 
 use crate::{apply::watermark::Boundary, stop::EventSpan};
@@ -41,8 +40,8 @@ pub(crate) struct OpenTransaction {
 pub(crate) struct Stream {
     server_uuid: String,
     read: Location,
-    /// `read` is a position on another server than the one that is connected.
-    is_foreign: bool,
+    /// The server that `read` belongs to, if another one has been connected since.
+    former_uuid: Option<String>,
     event_start: BinlogPosition,
     event_end: BinlogPosition,
     phase: TransactionPhase,
@@ -56,14 +55,16 @@ impl Stream {
             event_start: location.position.clone(),
             event_end: location.position.clone(),
             read: location,
-            is_foreign: false,
+            former_uuid: None,
             phase: TransactionPhase::Between,
         }
     }
 
     /// There is a new connection: an open transaction is sent again.
     pub(crate) fn restart(&mut self, server_uuid: String) {
-        self.is_foreign |= !self.server_uuid.is_empty() && self.server_uuid != server_uuid;
+        if !self.server_uuid.is_empty() && self.server_uuid != server_uuid {
+            self.former_uuid.get_or_insert_with(|| self.server_uuid.clone());
+        }
         self.server_uuid = server_uuid;
         self.event_start = self.read.position.clone();
         self.event_end = self.read.position.clone();
@@ -76,7 +77,7 @@ impl Stream {
 
     /// The server that the position of [`read`](Self::read) belongs to; empty when that is not known.
     pub(crate) fn server_of_read(&self) -> &str {
-        if self.is_foreign { "" } else { &self.server_uuid }
+        self.former_uuid.as_ref().unwrap_or(&self.server_uuid)
     }
 
     /// End of the last complete transaction: where to open the stream again.
@@ -100,8 +101,8 @@ impl Stream {
     /// The current event ended between transactions, so nothing before it has to be read again. A stream that is opened
     /// by GTID begins with the first events of its file, which are before what was read.
     pub(crate) fn pass(&mut self) -> BinlogPosition {
-        if self.is_foreign || !self.read.position.has_reached(&self.event_end) {
-            self.is_foreign = false;
+        if self.former_uuid.is_some() || !self.read.position.has_reached(&self.event_end) {
+            self.former_uuid = None;
             self.read.position.clone_from(&self.event_end);
         }
         self.read.position.clone()
@@ -117,6 +118,7 @@ impl Stream {
         if artificial || self.phase != TransactionPhase::Between {
             return None;
         }
+        self.former_uuid = None;
         self.read.position = self.event_end.clone();
         Some(self.event_end.clone())
     }
@@ -187,7 +189,7 @@ impl Stream {
             TransactionPhase::Between => None,
             TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.gtid,
         };
-        self.is_foreign = false;
+        self.former_uuid = None;
         self.read.position.clone_from(&self.event_end);
         if let (Some(set), Some(gtid)) = (&mut self.read.gtid, &gtid) {
             // The decoder and the set have the same flavor.
@@ -204,10 +206,9 @@ impl Stream {
         &self.event_end
     }
 
-    /// The position of the current event, to find out whether the snapshot contains it.
-    pub(crate) fn change_position(&self) -> ChangePosition<'_> {
-        let gtid = self.transaction().and_then(|transaction| transaction.gtid.as_ref());
-        ChangePosition { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
+    /// The GTID of the transaction that is being read.
+    pub(crate) fn gtid(&self) -> Option<&Gtid> {
+        self.transaction()?.gtid.as_ref()
     }
 
     /// Start of the transaction that is being read, or of the event when there is none.

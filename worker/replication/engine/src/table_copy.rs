@@ -44,7 +44,7 @@ pub struct CopyOrder {
     /// The tables that the source is known to have, and the former ones whose rows may still be in the target.
     pub known: BTreeSet<TableName>,
     pub n_failures: u32,
-    /// How often the target has refused rows.
+    /// How often the target has refused rows. Each time, a DELETE removes fewer at once.
     pub n_refusals: u32,
 }
 
@@ -79,7 +79,7 @@ pub enum TargetKind {
 pub enum Method {
     /// Deletes the table's rows and inserts the snapshot's.
     Refill,
-    /// Only inserts, and stores the keys. The next try deletes these rows first.
+    /// Only inserts, because the merged table has no row of the shard.
     Insert,
     /// Replays key changes from the binlog up to the snapshot, then overwrites the rows with the snapshot's values.
     Overwrite,
@@ -129,7 +129,7 @@ impl DueTable {
             Reachability::None => false,
             // A table is added to all sources at once, and the others may not have stored it yet.
             Reachability::SameName => {
-                others_have || matches!(self.row.reason.rows, TargetRows::None | TargetRows::Inserted)
+                others_have || self.row.reason.rows == TargetRows::None
             }
             Reachability::Route => true,
         };
@@ -153,7 +153,7 @@ impl DueTable {
 
     /// Chooses the method from what the target holds of this table: exactly the rows replicated so far (`Replicated`),
     /// the right keys with any values (`Keys`, `Replaying`), nothing (`None`), the rows of an interrupted copy
-    /// (`Inserted`, `Partial`), or rows that have missed changes (`Unknown`).
+    /// (`Partial`), or rows that have missed changes (`Unknown`).
     pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
         if self.row.is_to_repair() {
@@ -169,7 +169,7 @@ impl DueTable {
             // The source has dropped the table, but the task filters DROP TABLE, so the target keeps it.
             (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
             (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
-            (TargetKind::Unmarked, Rows::None | Rows::Inserted, _) => Ok(Method::Insert),
+            (TargetKind::Unmarked, Rows::None, _) => Ok(Method::Insert),
             (TargetKind::Unmarked, Rows::Partial | Rows::Unknown, _) => {
                 Err(self.refusal("some of its changes were never applied"))
             }

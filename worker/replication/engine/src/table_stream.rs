@@ -55,8 +55,6 @@ pub enum TargetRows {
     /// As `Keys`, while a stream replays key changes up to the copy's snapshot. What it has committed counts too.
     Replaying,
     None,
-    /// The rows listed by the batches in `dm_table_copy`.
-    Inserted,
     /// A copy has begun to replace them.
     Partial,
     /// Cannot be determined from the progress, because some changes were never applied.
@@ -160,7 +158,7 @@ impl TableStream {
     }
 
     /// Whether a stream applies the table, or the table only waits to be given one.
-    pub(crate) fn is_on_its_way(&self) -> bool {
+    pub fn is_on_its_way(&self) -> bool {
         matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl)
     }
 
@@ -179,7 +177,7 @@ impl TableStream {
         self.is_to_copy() && self.reason.auto_copy.is_some()
     }
 
-    pub(crate) fn is_to_repair(&self) -> bool {
+    pub fn is_to_repair(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { is_repair: true, .. })
     }
 

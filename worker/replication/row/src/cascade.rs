@@ -29,15 +29,12 @@ pub use self::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cascades(BTreeMap<TableName, Vec<Arc<Link>>>);
 
-/// When the full copy read a table, compared with a change of its parent.
+/// Which rows of a table the target holds. It lacks some only while the table is being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyTime {
-    /// Before the change, or never: the target's rows are those that the source had right before the change.
-    Before,
-    /// Some rows before and some after. The table's changes are replayed in safe mode.
-    Around,
-    /// After the change: the target's rows already show its effect.
-    After,
+pub enum HeldRows {
+    All,
+    Some,
+    None,
 }
 
 /// The tables that one change of a parent row can reach.
@@ -45,11 +42,11 @@ pub enum CopyTime {
 pub struct Reach {
     /// Target tables whose rows may change.
     pub targets: BTreeSet<TableName>,
-    /// Source tables that were copied after the change. The cascade skips them, because they already show its effect.
-    pub copied_after: BTreeSet<TableName>,
+    /// Source tables of which the target holds no rows. The cascade skips them.
+    pub skipped: BTreeSet<TableName>,
 }
 
-/// A cascade must change this table, but the affected rows cannot be determined because of when the copy read them.
+/// A cascade must change this table, but the affected rows cannot be determined while a copy is unfinished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undecidable(pub TableName);
 
@@ -92,34 +89,32 @@ impl Cascades {
     /// Which tables change when this happens to a row of `parent`.
     ///
     /// # Errors
-    /// A table was copied before the table through which its rows are found, or around a change that cannot be replayed.
+    /// The target lacks rows of the table through which a child's rows are found. Or it holds only some rows of a child,
+    /// and the action sets a column that determines which ones (`is_chunk_key`).
     pub fn reach(
         &self,
         parent: &TableName,
         action: &CascadeAction,
-        copied: impl Fn(&Link) -> CopyTime,
+        held: impl Fn(&Link) -> HeldRows,
+        is_chunk_key: impl Fn(&Link, &str) -> bool,
     ) -> Result<Reach, Undecidable> {
         let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
-        // The parent's key comes from the row event, so it does not matter when the parent table was copied.
-        let mut next = vec![(parent.clone(), action.clone(), CopyTime::Before)];
-        while let Some((parent, action, parent_copied)) = next.pop() {
+        // The parent's key comes from the row event, so the target does not need its row.
+        let mut next = vec![(parent.clone(), action.clone(), HeldRows::All)];
+        while let Some((parent, action, of_parent)) = next.pop() {
             for (link, action) in self.followers(&parent, &action) {
-                let child_copied = copied(link);
-                // Child rows are found through the parent's rows in the target, which must still be the old ones.
-                let is_decidable = match child_copied {
-                    CopyTime::Before => parent_copied == CopyTime::Before,
-                    CopyTime::Around => parent_copied == CopyTime::Before && link.can_replay(&action),
-                    CopyTime::After => true,
-                };
-                if !is_decidable {
+                let of_child = held(link);
+                let moves_rows = of_child == HeldRows::Some
+                    && matches!(&action, CascadeAction::Set(values) if values.iter().any(|(name, _)| is_chunk_key(link, name)));
+                if of_child == HeldRows::None {
+                    reach.skipped.insert(link.child.clone());
+                } else if of_parent == HeldRows::All && !moves_rows {
+                    reach.targets.insert(link.target.clone());
+                } else {
                     return Err(Undecidable(link.child.clone()));
                 }
-                match child_copied {
-                    CopyTime::Before | CopyTime::Around => reach.targets.insert(link.target.clone()),
-                    CopyTime::After => reach.copied_after.insert(link.child.clone()),
-                };
                 if seen.insert((link.child.clone(), action.clone())) {
-                    next.push((link.child.clone(), action, child_copied));
+                    next.push((link.child.clone(), action, of_child));
                 }
             }
         }

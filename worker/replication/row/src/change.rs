@@ -12,6 +12,7 @@ pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
 use crate::{
     cascade::Walk,
     mapping::{Error, Mapping},
+    undecided::Undecided,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,6 +29,7 @@ pub struct RowChange {
     pub(crate) edit: Edit,
     pub(crate) keys: SmallVec<[u64; 2]>,
     pub(crate) children: Option<Box<Children>>,
+    pub(crate) undecided: Option<Box<Undecided>>,
 }
 
 /// The foreign key cascade that a parent row's change triggers.
@@ -35,7 +37,7 @@ pub struct RowChange {
 pub struct Children {
     /// Runs right after the parent's change.
     pub walk: Walk,
-    /// The full copy already holds the parent's change: only the children change.
+    /// The copy has not reached the parent's row: only the children change.
     pub only: bool,
 }
 
@@ -48,7 +50,13 @@ impl Mapping {
         after: Option<&[Value<'_>]>,
     ) -> Result<RowChange, Error> {
         let (edit, keys) = self.edit(before, after)?;
-        Ok(RowChange { mapping: Arc::clone(self), edit, keys: SmallVec::from_slice(&keys), children: None })
+        Ok(RowChange {
+            mapping: Arc::clone(self),
+            edit,
+            keys: SmallVec::from_slice(&keys),
+            children: None,
+            undecided: None,
+        })
     }
 }
 
@@ -56,6 +64,11 @@ impl RowChange {
     /// Attaches the foreign key cascade that this change triggers.
     pub fn with_children(self, children: Option<Box<Children>>) -> Self {
         Self { children, ..self }
+    }
+
+    /// Attaches the conditions under which its images are applied.
+    pub fn with_conditions(self, undecided: Option<Box<Undecided>>) -> Self {
+        Self { undecided, ..self }
     }
 
     pub fn children(&self) -> Option<&Children> {
@@ -101,6 +114,7 @@ impl RowChange {
             Edit::Delete { before } => row(&before.literals),
         };
         let children = self.children().map_or(0, |children| children.walk.n_bytes());
-        size_of::<Self>() + self.keys.capacity() * 8 + edit + children
+        let conditions: usize = self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();
+        size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions
     }
 }

@@ -42,3 +42,4 @@ mod literal_row;
 pub mod mapping;
 mod mapping_spec;
 pub mod sqlgen;
+pub mod undecided;

@@ -8,6 +8,7 @@ mod cascade;
 mod divergence;
 mod left_ddl;
 mod row_by_row;
+mod undecided;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,7 @@ use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Report, Retry, Scope},
 };
-use dm_mysql::time_zone::offset_at;
+use dm_mysql::{Connector, time_zone::offset_at};
 use dm_replication::{
     apply::batch::{Batch, BatchId, DdlCommand, DdlSession, SkipDdl},
     coordinator::RefusalKind,
@@ -124,6 +125,7 @@ pub(super) enum ApplierEnd {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) target: Arc<FenceTarget>,
+    pub(super) source: Connector,
     /// Intents that the takeover has found, by transaction and piece.
     pub(super) intents: BTreeMap<(SequenceNumber, u32), Intent>,
     pub(super) running_ddls: DdlStatuses,
@@ -147,6 +149,8 @@ pub(super) struct ApplierTask {
     row: ProgressRow,
     shared: Arc<Shared>,
     answers: mpsc::Sender<FromApplier>,
+    /// Opened only if the source has to compare keys.
+    source: Option<mysql_async::Conn>,
     /// Measurements of the current job.
     spent: Spent,
 }
@@ -158,7 +162,7 @@ impl ApplierTask {
         shared: Arc<Shared>,
         answers: mpsc::Sender<FromApplier>,
     ) -> Self {
-        Self { applier, row, shared, answers, spent: Spent::default() }
+        Self { applier, row, shared, answers, source: None, spent: Spent::default() }
     }
 
     /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
@@ -248,7 +252,9 @@ impl ApplierTask {
         done.unwrap_or_else(ApplierAnswer::Ended)
     }
 
-    async fn run_batch(&mut self, batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
+    async fn run_batch(&mut self, mut batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
+        let decided = undecided::decide(&mut batch, &self.shared.source, &mut self.source).await;
+        decided.map_err(|report| ApplierEnd::Failed { batch: Some(batch.id), report })?;
         let since = Instant::now();
         let written = batch.statements();
         self.spent.writing = Some(since.elapsed());

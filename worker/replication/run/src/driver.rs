@@ -130,6 +130,7 @@ impl Driver {
         let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
         let shared = Arc::new(Shared {
             target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
+            source: ownership.source.connector.clone(),
             intents,
             running_ddls: DdlStatuses::default(),
             source_zone,
@@ -237,6 +238,10 @@ impl Driver {
             }
             self.execute()?;
             self.report_if_held();
+            if let Some(stopped) = self.engine.take_stopped() {
+                self.show(None);
+                self.notify(StreamEvent::Reached(Box::new(stopped)));
+            }
             if self.drained {
                 return Ok(UnitEnd::Drained);
             }

@@ -23,49 +23,71 @@ mod table_defs;
 mod table_list;
 mod trailing_copy;
 
+use std::sync::Arc;
+
+use dm_copy::Copier;
+use dm_fence::Resume;
 use dm_model::{Stage, UnitKind};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
-    table_snapshot::Snapshots,
 };
 use tracing::info;
 
 use self::{streams::Streams, trailing_copy::TrailingCopy};
 
-/// Replicates until a stop is requested, or until an error needs an operator or a new takeover.
+/// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It also runs the
+/// remaining rounds of the full copy. `on_copied` is called when that is complete, or at once without one.
 pub async fn run(
-    mut ownership: Ownership,
-    snapshots: &'static dyn Snapshots,
+    ownership: Ownership,
+    copier: Copier,
     stop: &Stop,
+    on_copied: impl FnOnce(&Ownership),
 ) -> Result<UnitEnd, EarlyEnd> {
-    ownership.context.cell.announce(|view| {
-        view.stage = Stage::Running;
-        view.unit = Some(UnitKind::Sync);
-        status::begin(view, &ownership.takeover.taken.resume);
-    });
-    let begin = tokio::select! {
+    let ownership = Arc::new(ownership);
+    let is_copying = ownership.copy.as_ref().is_some_and(|copy| copy.is_running);
+    if !is_copying {
+        announce(&ownership, &ownership.takeover.taken.resume);
+    }
+    let streams = async {
+        let begin = start::find(&ownership).await?;
+        info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
+        Streams::new(Arc::clone(&ownership), begin, copier, stop).await
+    };
+    let mut streams = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
-        begin = start::find(&mut ownership) => begin?,
+        streams = Box::pin(streams) => streams?,
     };
-    let copy = tokio::select! {
-        biased;
-        () = stop.requested() => return Ok(UnitEnd::Drained),
-        copy = TrailingCopy::begin(&ownership, begin.copied.timeline.clone()) => copy?,
+    let mut trailing = None;
+    let replicate = async {
+        if is_copying {
+            let Some(resume) = streams.finish_copy().await? else { return Ok(UnitEnd::Drained) };
+            announce(&ownership, &resume);
+        }
+        on_copied(&ownership);
+        let begun = stop.drain.run_until_cancelled(TrailingCopy::begin(&ownership)).await;
+        let Some(begun) = begun else { return Ok(UnitEnd::Drained) };
+        tokio::select! {
+            biased;
+            report = trailing.insert(begun?).follow() => Err(report.into()),
+            ended = streams.run() => ended,
+        }
     };
-    info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
-    let validator = ownership.validator.clone();
-    let streams = tokio::select! {
-        biased;
-        () = stop.requested() => return Ok(UnitEnd::Drained),
-        streams = Box::pin(Streams::new(ownership, begin, snapshots, stop)) => streams?,
-    };
-    let ended = Box::pin(streams.run(&copy)).await;
+    // If it is cancelled in a write, the next takeover finds the outcome.
+    let ended = stop.kill.run_until_cancelled(Box::pin(replicate)).await.unwrap_or(Ok(UnitEnd::Drained));
+    Box::pin(streams.close_after(&ended)).await;
     // A cutover pauses the task in its outage, and the last write takes time for each table. Without it the copy trails
     // as after a crash.
-    if !validator.is_urgent() {
-        copy.end(&ended, stop).await;
+    if let Some(trailing) = trailing.filter(|_| !ownership.validator.is_urgent()) {
+        trailing.end(&ended, stop).await;
     }
     ended
+}
+
+fn announce(ownership: &Ownership, resume: &Resume) {
+    ownership.context.cell.announce(|view| {
+        (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Sync));
+        status::begin(view, resume);
+    });
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dm_config::task::OnRefused;
-use dm_copy_plan::overlap_filter::Copied;
+use dm_copy_plan::coverage::Unfinished;
 use dm_feed::{gtids_at, start_time};
 use dm_fence::{Intent, Progress, ProgressRow, ReadPoint, Resume, StreamId, intent::discard_at_start_time, resume};
 use dm_model::{
@@ -34,7 +34,6 @@ use dm_store::{
     source_position,
 };
 use dm_subtask::{
-    assignment::Assignment,
     end::{EarlyEnd, Failure},
     ownership::{FullCopy, Ownership},
     target::{
@@ -73,8 +72,9 @@ pub(super) struct EngineStart {
     pub(super) intents: Vec<Intent>,
     /// Tables to compare with the source, because an ALTER may have given their rows other values in the target.
     pub(super) to_check: TablesToCheck,
-    /// What the full copy contains, so that binlog changes that it already includes are skipped.
-    pub(super) copied: Copied,
+    /// The full copy has stored the definitions of all tables.
+    pub(super) is_copied: bool,
+    pub(super) unfinished: Unfinished,
     /// Changes that the original DM may have written before its checkpoint was imported.
     pub(super) replay: Option<Replay>,
     /// Prepared XA transactions that are neither committed nor rolled back, with their events.
@@ -100,15 +100,13 @@ enum First {
     /// The first location of a new subtask. `server` is empty if the full copy has stored it.
     Fresh { location: Location, server: String },
     /// Restart at a `--start-time`. The committed-above sets belong to the old position and are emptied. So are the
-    /// stored table definitions, unless a copy has just been made with them. With `leaves_copy`, changes are no longer
-    /// skipped as already included in an earlier full copy.
-    Reset { location: Location, leaves_copy: bool, forgets_table_defs: bool },
+    /// stored table definitions, unless a dump has just been loaded with them.
+    Reset { location: Location, forgets_table_defs: bool },
 }
 
 /// Finds the start location and stores it.
-pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, EarlyEnd> {
-    let copy = ownership.copy.take();
-    let ownership = &*ownership;
+pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd> {
+    let copy = ownership.copy.as_ref();
     let target = &ownership.target;
     let StartTables { mut merges, targets, children, source_zone, views, replicated } =
         StartTables::of_source(ownership).await?;
@@ -118,6 +116,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let mut replay = task_fact::replay(&mut conn, target).await?;
     let stored = prepared_xa::load(&mut conn, target).await?;
     let mut detached = table_defs::load_tables(&mut conn, target).await?;
+    let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
     let to_check = table_check::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
@@ -131,8 +130,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     }
 
     // Choose the location. `facts` are the subtask's notes in the target, such as the `--start-time` last used.
-    let first = choose(ownership, copy.as_ref(), facts.start_time.as_deref()).await?;
-    let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
+    let first = choose(ownership, copy, facts.start_time.as_deref()).await?;
     // After a reset, the stored XA transactions are discarded: their PREPARE may be read again.
     let is_reset = matches!(first, First::Reset { .. });
     if matches!(first, First::Reset { forgets_table_defs: true, .. }) {
@@ -200,14 +198,15 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     }
     let control_rows = control_rows(ownership, &mut rows).await?;
     dm_subtask::fail_point::pass("begin");
-    let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
+    let is_copied = copy.is_some_and(|copy| copy.is_fresh) && !ownership.config.mode.reads_dump();
     Ok(EngineStart {
         resume,
         rows,
         table_defs,
         intents,
         to_check,
-        copied,
+        is_copied,
+        unfinished,
         replay,
         prepared,
         merges,
@@ -295,12 +294,6 @@ pub(super) async fn create_control_rows(
     Ok((0..N_APPLIERS).map(first).collect())
 }
 
-/// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once
-/// more.
-fn start_time_note(assignment: &Assignment) -> Option<String> {
-    assignment.start_time.as_ref().map(|text| format!("{} {text}", assignment.created))
-}
-
 /// Chooses the start location, in the order of precedence that the module header gives.
 async fn choose(
     ownership: &Ownership,
@@ -309,19 +302,12 @@ async fn choose(
 ) -> Result<First, EarlyEnd> {
     let context = &ownership.context;
     if let Some(text) = &context.assignment.start_time {
-        let is_used = used_start_time == start_time_note(&context.assignment).as_deref();
+        let is_used = used_start_time == context.assignment.start_time_note().as_deref();
         context.cell.update(|view| view.start_time_consumed = is_used);
         if !is_used {
-            let mut location = start_time::find(&ownership.source, text).await?;
+            let location = start_time::find(&ownership.source, text).await?;
             info!(%location, start_time = %text, "beginning at the start time");
-            // If replication has run since the full copy, the operator is assumed to have made source and target
-            // consistent manually. That does not hold for a copy that has just finished.
-            let leaves_copy = copy.is_some_and(|copy| !copy.is_fresh);
-            if let Some(copy) = copy.filter(|copy| copy.is_fresh) {
-                // Note in a MariaDB GTID set which of the copy's snapshots are still ahead, so that a restart knows it.
-                copy.copied.timeline.prepare_start(&mut location);
-            }
-            return Ok(First::Reset { location, leaves_copy, forgets_table_defs: leaves_copy || copy.is_none() });
+            return Ok(First::Reset { location, forgets_table_defs: !copy.is_some_and(|copy| copy.is_fresh) });
         }
     }
     if !ownership.takeover.taken.resume.location.is_empty() {
@@ -381,7 +367,7 @@ async fn persist(
     first: First,
     has_used_one: bool,
 ) -> Result<(), EarlyEnd> {
-    let wanted_time = start_time_note(&ownership.context.assignment);
+    let wanted_time = ownership.context.assignment.start_time_note();
     match first {
         First::AsStored => {
             // the start time was used and the leader has forgotten it: the same text may be given again later
@@ -403,7 +389,7 @@ async fn persist(
             }
             Ok(())
         }
-        First::Reset { location, leaves_copy, forgets_table_defs } => {
+        First::Reset { location, forgets_table_defs } => {
             // Numbering continues after the highest committed transaction, so that no watermark moves backwards.
             let highest = rows
                 .iter()
@@ -417,7 +403,6 @@ async fn persist(
                     // rewind again, and apply changes twice.
                     let used = wanted_time.clone().map(|text| Fact::StartTime(Some(text)));
                     statements.extend(used.map(|fact| task_fact::put(&ownership.target, &fact)));
-                    statements.extend(leaves_copy.then(|| task_fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
                     if forgets_table_defs {
@@ -452,6 +437,17 @@ fn unchanged(row: &ProgressRow) -> Progress {
         source_uuid: row.source_uuid.clone(),
         src_ts: row.src_ts,
     }
+}
+
+/// Stores that a closed stream has committed or skipped everything up to `point`.
+pub(super) async fn store_point(ownership: &Ownership, row: &ProgressRow, point: ReadPoint) -> Result<(), EarlyEnd> {
+    let ReadPoint { number: low_watermark, location: low_watermark_location, source_uuid } = point;
+    let progress =
+        Progress { low_watermark, low_watermark_location, source_uuid, committed_above_gtid: None, ..unchanged(row) };
+    let mut writer = ownership.writer(row.clone());
+    let written = writer.advance(progress, &[]).await;
+    writer.close().await;
+    written.map_err(WriteRefusal::into_early_end)
 }
 
 /// As [`write`], but leaves the progress unchanged.

@@ -244,6 +244,7 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::Consequences(object) => format!("the source's answer about the definition and triggers of {object}"),
         Blocked::TargetTableDef(table) => format!("the target's answer about the definition of {table}"),
         Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
+        Blocked::Indexes(table) => format!("the deferred indexes of {table}, which are built before its next DDL"),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
         Blocked::Prepare => "the search for the PREPARE of an XA transaction in older binlogs".to_owned(),
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),

@@ -15,6 +15,7 @@ mod lock;
 mod long_ddls;
 mod members;
 mod repair;
+mod rounds;
 mod running;
 mod suspended_tables;
 mod suspension;
@@ -22,9 +23,9 @@ mod view;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_copy_plan::overlap_filter::Copied;
+use dm_copy::Copier;
 use dm_feed::{log_end, log_end::SourceEnd};
-use dm_fence::{IntentState, StreamId};
+use dm_fence::{IntentState, Resume, StreamId};
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -40,7 +41,6 @@ use dm_store::fence::{SqlWrite, merged_table, stream, task_fact};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
-    table_snapshot::Snapshots,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -48,13 +48,14 @@ use tokio::{
 };
 
 use self::{
-    catch_up::Round,
+    catch_up::Lap,
     check::RunningCheck,
     commands::UserCommands,
     control::{Control, StoredStream},
     copy::RunningCopy,
     lock::{LockEvent, LockWork},
     long_ddls::LongDdls,
+    rounds::Rounds,
     running::RunningStreams,
 };
 use crate::{
@@ -66,7 +67,6 @@ use crate::{
     start::{EngineStart, StartTables},
     status::Totals,
     table_defs, table_list,
-    trailing_copy::TrailingCopy,
 };
 
 /// The longest time between two steps: while tables are detached or wait for a check, and while none does.
@@ -84,8 +84,8 @@ pub(super) struct Streams {
     lock: LockWork,
     long_ddls: LongDdls,
     ddl_log: Arc<DdlLog>,
-    /// Opens snapshots of the source for `table copy`.
-    snapshots: &'static dyn Snapshots,
+    rounds: Rounds,
+    /// The running preparation of a `table copy`.
     copy: Option<RunningCopy>,
     /// The running *check*: a comparison with the source, after an ALTER for which the target computed row values.
     check: Option<RunningCheck>,
@@ -95,8 +95,8 @@ pub(super) struct Streams {
     /// from the target.
     first: Option<StoredStream>,
     running: RunningStreams,
-    /// Each catch-up stream's current round.
-    rounds: BTreeMap<StreamId, Round>,
+    /// Each catch-up stream's current lap.
+    laps: BTreeMap<StreamId, Lap>,
     commands: UserCommands,
     source_end: watch::Receiver<SourceEnd>,
     totals: Totals,
@@ -105,7 +105,8 @@ pub(super) struct Streams {
 
 /// Facts about the source that every new stream needs.
 struct SourceContext {
-    copied: Copied,
+    /// The full copy has stored the definitions of all tables.
+    is_copied: bool,
     /// The source's tables with foreign keys.
     children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
@@ -124,17 +125,16 @@ enum LoopEvent {
 
 impl Streams {
     pub(super) async fn new(
-        ownership: Ownership,
+        ownership: Arc<Ownership>,
         mut begin: EngineStart,
-        snapshots: &'static dyn Snapshots,
+        copier: Copier,
         stop: &Stop,
     ) -> Result<Self, EarlyEnd> {
-        let ownership = Arc::new(ownership);
         let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
         let config = Arc::new(Config {
             replay: begin.replay.take(),
-            has_condition: snapshots.has_condition(&ownership),
+            has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
             ..config
         });
         let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
@@ -146,14 +146,14 @@ impl Streams {
             last_command =
                 task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
-            let EngineStart { resume, copied, table_defs, detached, .. } = &begin;
-            let start = members::Known { resume, copied, table_defs, detached };
+            let EngineStart { resume, table_defs, detached, .. } = &begin;
+            let start = members::Known { resume, is_copied: begin.is_copied, table_defs, detached };
             // Before any table is detached, the coordinator needs all definitions, to know the shards and foreign keys.
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
             control.write(&table_defs::put(target, &learned, &[])).await?;
             begin.table_defs.extend(learned);
         }
-        let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, .. } = begin;
+        let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, unfinished, .. } = begin;
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
@@ -166,18 +166,22 @@ impl Streams {
             holds: repair::offer(&ownership, &config),
             core: Coordinator::new(Arc::clone(&config), stored, merged),
             config,
-            source: SourceContext { copied: begin.copied, children: begin.children, system_zone: begin.source_zone },
+            source: SourceContext {
+                is_copied: begin.is_copied,
+                children: begin.children,
+                system_zone: begin.source_zone,
+            },
             control,
             // The first row belongs to `control`. The others are for connections that alter merged tables.
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
             ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
-            snapshots,
+            rounds: Rounds::new(&ownership, copier, unfinished.clone()),
             copy: None,
             check: None,
-            first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check }),
+            first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished }),
             running: RunningStreams::new(),
-            rounds: BTreeMap::new(),
+            laps: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), last_command),
             source_end,
             totals: Totals::new(clock::monotonic_ms()),
@@ -186,20 +190,25 @@ impl Streams {
         })
     }
 
+    /// Replicates until the full copy is complete. Returns the main stream's progress, or `None` after a stop.
+    pub(super) async fn finish_copy(&mut self) -> Result<Option<Resume>, EarlyEnd> {
+        Box::pin(self.turn_until(|streams| !streams.rounds.is_first_copy())).await?;
+        if self.rounds.is_first_copy() {
+            return Ok(None);
+        }
+        Ok(Some(self.control.load(StreamId::MAIN).await?.resume))
+    }
+
     /// Runs to the end of this target ownership.
-    pub(super) async fn run(mut self, copy: &TrailingCopy) -> Result<UnitEnd, EarlyEnd> {
-        let kill = self.stop.kill.clone();
-        let outcome = tokio::select! {
-            biased;
-            () = kill.cancelled() => Ok(UnitEnd::Drained),
-            report = copy.follow() => Err(report.into()),
-            // if it is cancelled in a write, the next takeover finds the outcome
-            outcome = Box::pin(self.turn_until_end()) => outcome,
-        };
+    pub(super) async fn run(&mut self) -> Result<UnitEnd, EarlyEnd> {
+        Box::pin(self.turn_until(|_| false)).await.map(|()| UnitEnd::Drained)
+    }
+
+    pub(super) async fn close_after(self, outcome: &Result<UnitEnd, EarlyEnd>) {
         let cell = self.ownership.context.cell.clone();
         // After an error, statements in flight may finish while the error is already shown. If ownership is lost or
         // must be renewed, the streams are killed instead.
-        match &outcome {
+        match outcome {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
                 Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
             }
@@ -209,10 +218,10 @@ impl Streams {
             }
             Ok(_) => Box::pin(self.close()).await,
         }
-        outcome
     }
 
-    async fn turn_until_end(&mut self) -> Result<UnitEnd, EarlyEnd> {
+    /// Also returns when the streams are drained after a stop.
+    async fn turn_until(&mut self, is_done: fn(&Self) -> bool) -> Result<(), EarlyEnd> {
         loop {
             self.note_ends()?;
             while let Some((stream, end)) = self.running.take_end() {
@@ -221,9 +230,14 @@ impl Streams {
             if !self.stop.is_requested() {
                 Box::pin(self.step()).await?;
             } else if self.running.are_drained() {
-                return Ok(UnitEnd::Drained);
+                return Ok(());
             }
-            let has_work = self.core.rows().any(TableStream::is_detached) || self.core.open_checks().next().is_some();
+            if is_done(self) {
+                return Ok(());
+            }
+            let has_work = self.rounds.is_first_copy()
+                || self.core.rows().any(TableStream::is_detached)
+                || self.core.open_checks().next().is_some();
             let step = if has_work { SHORT_STEP } else { LONG_STEP };
             // every branch is cancel safe
             let turn = tokio::select! {
@@ -232,6 +246,7 @@ impl Streams {
                 Ok(()) = self.commands.changed() => LoopEvent::Desired,
                 Some((stream, event)) = self.running.next_event() => LoopEvent::Stream(stream, event),
                 Some(request) = self.holds.recv(), if !self.stop.is_requested() => LoopEvent::Repair(request),
+                () = self.rounds.changed() => LoopEvent::Time,
                 () = sleep(step) => LoopEvent::Time,
             };
             match turn {
@@ -248,15 +263,22 @@ impl Streams {
     async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
-        Box::pin(self.steer_long_ddls()).await?;
-        if self.running.main().is_none() {
-            self.open_main().await?;
+        Box::pin(self.steer_rounds()).await?;
+        if !self.rounds.stops_all_streams() {
+            Box::pin(self.steer_long_ddls()).await?;
+            if self.running.main().is_none() {
+                self.open_main().await?;
+            }
+            for stream in StreamId::CATCH_UP {
+                self.steer(stream).await?;
+            }
+            // A comparison needs the validator, and all rows.
+            if !self.rounds.is_first_copy() {
+                Box::pin(self.steer_checks()).await?;
+            }
+            Box::pin(self.steer_copy()).await?;
+            self.start_round();
         }
-        for stream in StreamId::CATCH_UP {
-            self.steer(stream).await?;
-        }
-        Box::pin(self.steer_checks()).await?;
-        Box::pin(self.steer_copy()).await?;
         self.clean_up().await?;
         if self.config.merges.is_sharded {
             self.lock.ask(&self.core, &self.ownership);
@@ -282,7 +304,8 @@ impl Streams {
     /// Starts a stream from its stored progress. `intents` record the DDLs that an earlier stream began, which this one
     /// must resume instead of sending them again.
     fn open(&mut self, role: StreamRole, stored: StoredStream) {
-        let StoredStream { resume, rows, table_defs, prepared, intents, to_check } = stored;
+        let StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished } = stored;
+        self.rounds.set_unfinished(unfinished.clone());
         self.core.add_checks(to_check);
         self.send_checks();
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
@@ -297,17 +320,12 @@ impl Streams {
             sent_ddls,
             begun_ddls,
             to_check: self.core.tables_to_check(),
+            stop_at: self.rounds.stop_at(role.stream).cloned(),
+            deferred_indexes: self.rounds.copier.indexes().tables(),
             ..role
         };
-        let start = Start {
-            resume,
-            rows,
-            table_defs,
-            copied: self.source.copied.clone(),
-            children: self.source.children.clone(),
-            prepared,
-            role,
-        };
+        let start =
+            Start { resume, rows, table_defs, unfinished, children: self.source.children.clone(), prepared, role };
         let setup = Setup {
             config,
             start,
@@ -335,7 +353,8 @@ impl Streams {
         // As in `new`: the coordinator needs all table definitions, to keep tables with foreign keys together.
         let resume = self.close_stream(StreamId::MAIN).await?;
         let stored = self.control.load(StreamId::MAIN).await?.table_defs;
-        let known = members::Known { resume: &resume, copied: &self.source.copied, table_defs: &stored, detached: &[] };
+        let known =
+            members::Known { resume: &resume, is_copied: self.source.is_copied, table_defs: &stored, detached: &[] };
         let replicated = StartTables::of_source(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
@@ -348,7 +367,8 @@ impl Streams {
         self.running.close(stream).await;
         self.note_all();
         self.running.remove(stream);
-        self.rounds.remove(&stream);
+        self.laps.remove(&stream);
+        self.rounds.forget_pause(stream);
     }
 
     /// Writes `dm_table_stream` rows and other statements in one fenced transaction.
@@ -381,6 +401,7 @@ impl Streams {
     fn note(&mut self, stream: StreamId, event: StreamEvent) {
         match event {
             StreamEvent::Committed(metadata) => {
+                self.rounds.note_restarts(&metadata.table_defs);
                 let adds_check = metadata.table_defs.iter().any(|entry| entry.needs_check);
                 self.core.committed(metadata);
                 self.tell_validator();
@@ -389,6 +410,7 @@ impl Streams {
                 }
             }
             StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
+            StreamEvent::Reached(reached) => self.rounds.note_pause(stream, *reached),
             StreamEvent::Ended(end) => self.running.record_end(stream, *end),
         }
     }
@@ -400,6 +422,7 @@ impl Streams {
         if let Some(copy) = self.copy.take() {
             self.stop.kill.run_until_cancelled(copy.end()).await;
         }
+        self.stop.kill.run_until_cancelled(self.rounds.cancel()).await;
         self.running.close_all().await;
         self.note_all();
         self.long_ddls.close().await;

@@ -1,21 +1,22 @@
-//! One attempt to copy a table and its foreign-key group while the streams run (internals/table-copy.md).
+//! One attempt to prepare the copy of a table and its foreign-key group (internals/table-copy.md).
 //!
-//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. A running job
-//! owns its tables' rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
-//! target contains.
+//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`target`] empties and alters
+//! the target tables. Rounds then copy the rows. A running job owns its tables' rows in `dm_table_stream`. It may be
+//! cancelled at any point: these rows always describe what the target contains.
 
 mod recreate;
 mod replay;
-mod rows;
 mod survey;
+mod target;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use dm_copy_plan::overlap_filter::Copied;
+use dm_copy::{Copier, Round, RoundKind, View};
+use dm_copy_plan::{coverage::Unfinished, ledger::Ledger};
 use dm_ddl::table::Table;
-use dm_fence::{IntentState, ReadPoint, StreamId, TableProgress};
+use dm_fence::{IntentState, ReadPoint, Restart, StreamId, TableProgress};
 use dm_model::{TableName, error::Report};
-use dm_mysql::{Purpose, schema::TableEntry};
+use dm_mysql::Purpose;
 use dm_replication::{
     engine::Config,
     table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, state_after_repair},
@@ -23,29 +24,29 @@ use dm_replication::{
 };
 use dm_runtime::clock;
 use dm_schema::StoredTableDef;
-use dm_store::fence::{SqlWrite, intent};
+use dm_store::fence::{SqlWrite, chunk, intent, stream};
 use dm_subtask::{
-    end::EarlyEnd,
+    end::{EarlyEnd, Stop},
     log_field,
     ownership::Ownership,
-    table_snapshot::{Snapshots, SourceTables},
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{Mutex, watch};
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::table_defs;
 
-/// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Appliers with lower numbers apply the binlog.
+/// The applier of [`StreamId::TABLE_COPY`] that prepares the target. Appliers with lower numbers apply the binlog.
 pub(super) const WRITER: u16 = 4;
 
 pub(super) struct CopyJob {
     pub(super) ownership: Arc<Ownership>,
     pub(super) config: Arc<Config>,
-    /// What the task's initial full copy contains.
-    pub(super) copied: Copied,
-    pub(super) snapshots: &'static dyn Snapshots,
+    pub(super) copier: Arc<Copier>,
+    /// What an earlier copy has left.
+    pub(super) unfinished: Unfinished,
     /// The tables to copy from one snapshot, and the counts of failed attempts.
     pub(super) order: CopyOrder,
     pub(super) is_in_safe_mode: bool,
@@ -57,7 +58,7 @@ pub(super) struct CopyJob {
 
 #[derive(Debug)]
 pub(super) enum CopyEnd {
-    Complete,
+    Prepared,
     /// The copy was to repair differing values, but the source has dropped or renamed the table (`Method::Resume`).
     /// Nothing was written, and the table resumes from the binlog.
     Unnecessary,
@@ -72,13 +73,10 @@ struct TableCopyPlan {
     /// The table's stored state (`row`), its target, and the definition that the lock has accepted (`joined`).
     due: DueTable,
     /// `None` if the table no longer exists in the source.
-    source: Option<(TableEntry, Table)>,
+    source: Option<Table>,
     /// Whether the target table is this table's `Own`, or shared with other shards.
     kind: TargetKind,
     method: Method,
-    /// Rows that an earlier attempt inserted in batches above this number are still in the target, and have to be
-    /// deleted.
-    void_batch: u64,
     /// The tables whose foreign keys would not fit this one after an automatic copy.
     stale_children: Vec<TableName>,
 }
@@ -86,7 +84,7 @@ struct TableCopyPlan {
 impl TableCopyPlan {
     /// The source's current definition, keeping the marks on columns whose ADD COLUMN was skipped in the target.
     fn table_def(&self) -> Option<Table> {
-        self.source.as_ref().map(|(_, now)| self.due.to_store(now))
+        self.source.as_ref().map(|now| self.due.to_store(now))
     }
 }
 
@@ -121,47 +119,73 @@ impl CopyJob {
         if !shards.is_empty() {
             return Ok(CopyEnd::NeedsLock(shards));
         }
-        Box::pin(self.copy(&plans, &fk_group)).await?;
-        Ok(CopyEnd::Complete)
+        Box::pin(self.prepare(&plans, &fk_group)).await?;
+        Ok(CopyEnd::Prepared)
     }
 
-    /// Takes a snapshot, finds its `point` in the numbered binlog, and copies the rows. The tables then resume
-    /// replication from that point.
-    async fn copy(&self, plans: &[TableCopyPlan], fk_group: &[TableName]) -> Result<(), EarlyEnd> {
+    /// Takes a snapshot of the definitions, finds its `point` in the numbered binlog, and prepares the targets. The tables
+    /// then resume replication from that point, with all their chunks left to copy.
+    async fn prepare(&self, plans: &[TableCopyPlan], fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
         self.notify("it takes a snapshot of the source".to_owned());
-        let tables: SourceTables = plans.iter().map(|plan| (plan.due.row.table.clone(), plan.source.clone())).collect();
-        let mut snapshot = self.snapshots.open(Arc::clone(&self.ownership), tables).await?;
-        let position = snapshot.position();
-        let point = Box::pin(self.read_to_snapshot(plans, main, position)).await?;
-        Box::pin(self.recreate_targets(plans, snapshot.as_mut(), &point)).await?;
-        let mut complete = Vec::new();
+        // These tokens are never cancelled: the job is dropped instead.
+        let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
+        let round = Round::new(&self.copier, &self.ownership, &stop, RoundKind::Repair)?;
+        let mut view = Box::pin(round.open_view(Some(&fk_group.iter().cloned().collect()))).await?;
+        if let Some(plan) = plans.iter().find(|plan| view.table_def(&plan.due.row.table) != plan.source.as_ref()) {
+            return Err(not_now(format!("{} was altered in the source meanwhile", plan.due.row.table)));
+        }
+        let to_repair = plans.iter().find(|plan| plan.method == Method::Repair);
+        if to_repair.is_none() {
+            view.close();
+        }
+        let point = Box::pin(self.read_to_snapshot(plans, main, view.position.clone())).await?;
+        Box::pin(self.recreate_targets(plans, &view, &point)).await?;
         for plan in plans {
-            let n_rows = Box::pin(self.copy_table(plan, snapshot.as_mut(), &point)).await?;
-            let state = self.state_after(plan, n_rows).await?;
-            let (table, progress) = (plan.due.row.table.clone(), TableProgress::at(point.clone()));
-            let mut row = TableStream::new(table, progress, state, clock::wall());
+            Box::pin(self.prepare_target(plan, &view, &point)).await?;
+        }
+        let state = match to_repair {
+            Some(plan) => Box::pin(self.repair(plan, round, view)).await?,
+            None => TableState::Ready,
+        };
+        let (fence, mut statements) = (&self.ownership.target, Vec::new());
+        let ledger = Ledger::new(chunk::load_unfinished(&mut self.connect().await?, fence).await?);
+        for plan in plans {
+            let table = &plan.due.row.table;
+            let mut row =
+                TableStream::new(table.clone(), TableProgress::at(point.clone()), state.clone(), clock::wall());
             // A common partner makes the whole group resume in one stream.
             row.reason.partners.extend(fk_group.first().cloned());
-            complete.push(self.put(&row));
-            complete.extend(self.put_table_def(plan, &point));
+            statements.extend([self.put(&row), chunk::remove(fence, table)]);
+            statements.extend(self.put_table_def(plan, &point));
+            let chunks = match plan.method {
+                Method::Refill | Method::Insert if plan.source.is_some() => {
+                    vec![dm_fence::ChunkRow::unplanned(table.clone(), Restart::Empty)]
+                }
+                Method::Overwrite => ledger.to_overwrite(table).map_err(dm_copy::error::Error::from)?,
+                Method::Refill | Method::Insert | Method::Repair | Method::Leave | Method::Resume => Vec::new(),
+            };
+            statements.extend(chunks.iter().map(|row| chunk::put(fence, row)));
         }
-        drop(snapshot);
-        self.write(&complete).await?;
-        info!(tables = log_field::list(fk_group), location = %point.location, "tables are copied");
-        // Delete the records for undoing an interrupted copy. `u64::MAX` keeps all inserted rows.
-        for plan in plans {
-            self.remove_batches(plan, u64::MAX).await?;
-        }
+        self.write(&statements).await?;
+        info!(tables = log_field::list(fk_group), location = %point.location, "tables are prepared for their copy");
+        dm_subtask::fail_point::pass("table-copy-prepared");
         Ok(())
     }
 
-    /// The table's state after the copy. A `Repair` overwrites rows but does not delete those that the source lacks, so
-    /// an operator has to decide if the row counts differ.
-    async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
-        if plan.method != Method::Repair {
-            return Ok(TableState::Ready);
+    /// Replaces the table's rows from this one view, and returns its next state. Rows that the source lacks stay, so an
+    /// operator has to decide if the row counts differ.
+    async fn repair(&self, plan: &TableCopyPlan, round: Round<'_>, view: View) -> Result<TableState, EarlyEnd> {
+        let (fence, table) = (&self.ownership.target, &plan.due.row.table);
+        self.notify(format!("it replaces the rows of {table}"));
+        let mut rows = stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
+        rows.retain(|row| row.applier < WRITER);
+        self.write(&chunk::restart(fence, table, Restart::Empty)).await?;
+        round.copy(view, &BTreeSet::from([table.clone()]), rows).await?;
+        if table_defs::load_unfinished(&mut self.connect().await?, fence).await?.contains_key(table) {
+            return Err(not_now(format!("the source has altered {table} or closed the connection")));
         }
+        let (n_rows, _) = self.copier.rows_of(table);
         let (mut conn, sql) = (self.connect().await?, format!("SELECT COUNT(*) FROM {}", plan.due.target.table));
         let counted = conn.query_first::<u64, _>(&sql).await;
         let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();

@@ -8,6 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use dm_copy_plan::{coverage::Unfinished, ledger::Ledger};
 use dm_ddl::{
     SqlMode,
     effects::Effect,
@@ -23,8 +24,12 @@ use dm_schema::{
     KeptRows, ObsoleteVersions, StoredTableDef,
     history::{FinalName, LaterStatement},
 };
-use dm_store::fence::{FenceTarget, SqlWrite, kept_rows, table_check, table_def, table_stream};
-use dm_subtask::{end::Failure, schema_defaults, target::refuse_engine};
+use dm_store::fence::{FenceTarget, SqlWrite, chunk, kept_rows, table_check, table_def, table_stream};
+use dm_subtask::{
+    end::{EarlyEnd, Failure},
+    schema_defaults,
+    target::refuse_engine,
+};
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 
@@ -205,6 +210,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
                 table_def,
                 tool_table,
                 needs_check: false,
+                restarts_copy: None,
                 kept_rows: None,
             })
         })
@@ -215,6 +221,11 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
 pub(super) async fn load_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableStream>, Failure> {
     let rows = table_stream::load(conn, target).await?;
     Ok(rows.into_iter().map(|(table, progress, reason)| TableStream { table, progress, reason }).collect())
+}
+
+/// What the target holds of the tables whose copy is not finished.
+pub(super) async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Unfinished, EarlyEnd> {
+    Ok(Ledger::new(chunk::load_unfinished(conn, target).await?).coverage().map_err(dm_copy::error::Error::from)?)
 }
 
 pub(super) fn put_table(target: &FenceTarget, row: &TableStream) -> SqlWrite {
@@ -243,6 +254,7 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
             copied: None,
         };
         statements.push(table_def::put(target, &row));
+        statements.extend(stored.restarts_copy.into_iter().flat_map(|it| chunk::restart(target, &stored.table, it)));
         // The ALTER may have given existing rows other values than in the source, so schedule a comparison.
         statements
             .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));

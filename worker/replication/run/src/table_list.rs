@@ -49,8 +49,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     let (spelling, low_watermark) = (Spelling::new(config), begin.resume.low_watermark);
     let stored = table_list::Stored { table_defs: &begin.table_defs, detached: &begin.detached, low_watermark };
     let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
-    let copy = table_list::FullCopy { copied: &begin.copied, has_same_rules };
-    let is_copied = stored.is_listed_by(copy, spelling, &begin.replicated);
+    let is_copied = stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);
     let in_target = if is_copied { Vec::new() } else { schema::table_names(&mut conn).await? };
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();

@@ -6,12 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_copy_plan::timeline::{ChangePosition, Timeline};
-use dm_fence::Resume;
-use dm_model::{
-    BinlogPosition,
-    error::{Chain, Report, Retry},
-};
+use dm_model::error::{Chain, Report, Retry};
 use dm_mysql::Purpose;
 use dm_original_checkpoint::{plan::ImportRefusal, stored::LastWriter};
 use dm_schema::tool_table::ToolTable;
@@ -36,17 +31,15 @@ const LAST_WRITE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct TrailingCopy {
     target: Arc<FenceTarget>,
-    /// The snapshot positions of the full copy.
-    timeline: Timeline,
     interval: Duration,
 }
 
 impl TrailingCopy {
     /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
     /// After a takeover from DM, this is our first write to its tables.
-    pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, EarlyEnd> {
+    pub(super) async fn begin(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
-        let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };
+        let copy = Self { target: Arc::clone(&ownership.target), interval };
         match copy.write(ApplierActivity::Running).await {
             Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
             Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),
@@ -95,22 +88,8 @@ impl TrailingCopy {
         }
     }
 
-    /// Writes the checkpoint. The callbacks determine whether replication has passed all snapshots of the full copy,
-    /// and whether a gh-ost or pt-osc change is in progress.
     async fn write(&self, appliers: ApplierActivity) -> dm_mysql::Result<TrailingCopyOutcome> {
-        let is_past_copy = |resume: &Resume| {
-            let location = &resume.location;
-            // the next change ends at least one byte later
-            let end = BinlogPosition::new(location.position.file.clone(), location.position.offset + 1);
-            self.timeline.is_passed(&ChangePosition {
-                server: &resume.source_uuid,
-                read: location,
-                end: &end,
-                gtid: None,
-            })
-        };
-        let written =
-            Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy, ToolTable::is_stored_ghost)).await;
+        let written = Box::pin(trailing_copy::write(&self.target, appliers, ToolTable::is_stored_ghost)).await;
         written
             .inspect_err(|error| warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format"))
     }

@@ -63,8 +63,6 @@ pub struct Rewriter<'a> {
     /// The name patterns that classify a table as real, ghost or trash (the old table after a swap).
     pub patterns: &'a OnlineDdl,
     pub block_allow: &'a BlockAllowList,
-    /// Whether the full copy read the table after this statement.
-    pub is_copied_later: &'a dyn Fn(&TableName) -> bool,
     pub table_defs: &'a TableDefs,
     /// The definitions that the caller has fetched in response to `Rewritten::needs`.
     pub looked_up: &'a BTreeMap<TableName, SwapTableDefs>,
@@ -128,7 +126,7 @@ impl Rewriter<'_> {
             self.drop_if_kept(table)?;
             let ghosts = self.ghosts_of(table);
             if let (StatementKind::DropTable, Some((name, ghost))) = (piece.kind(), ghosts.first())
-                && self.is_replicated(table)
+                && self.block_allow.allows_table(table)
             {
                 self.put(name, ToolTable::Ghost(Ghost { dropped: Some(table.clone()), ..ghost.clone() }));
                 return Ok(());
@@ -143,7 +141,7 @@ impl Rewriter<'_> {
     fn rename(&mut self, from: &TableName, to: &TableName) -> Result<(), dm_ddl::Error> {
         if !self.is_tools(from) {
             // `t TO _t_del`: the target keeps `t` until it is clear what replaces it.
-            if self.is_replicated(from) {
+            if self.block_allow.allows_table(from) {
                 self.put(to, ToolTable::Original { of: from.clone(), is_changed: false });
             }
             return Ok(());
@@ -163,8 +161,8 @@ impl Rewriter<'_> {
                 self.drop_if_kept(to)?;
                 self.emit(&format!("RENAME TABLE {of} TO {to}"))?;
             }
-            known if self.is_replicated(to) => self.swap(from, to, known)?,
-            // `to` is not replicated, or the full copy already includes the swap.
+            known if self.block_allow.allows_table(to) => self.swap(from, to, known)?,
+            // `to` is not replicated.
             _ => drop(self.release(to)),
         }
         Ok(())
@@ -264,10 +262,6 @@ impl Rewriter<'_> {
     /// Whether the name is that of a tool table.
     fn is_tools(&self, table: &TableName) -> bool {
         self.patterns.kind(&table.table) != TableKind::Real
-    }
-
-    fn is_replicated(&self, real: &TableName) -> bool {
-        self.block_allow.allows_table(real) && !(self.is_copied_later)(real)
     }
 
     /// The state of a tool table, including the effect of this statement's earlier pieces.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use dm_ddl::table::Table;
-use dm_fence::{Existence, SequenceNumber};
+use dm_fence::{Existence, Restart, SequenceNumber};
 use dm_model::TableName;
 
 /// A source table definition that a transaction stores in `dm_table_structure`. With an empty table name: a schema's
@@ -27,6 +27,8 @@ pub struct StoredTableDef {
     /// The DDL also adds the table to `dm_table_check`, the list of tables to compare with the source because the
     /// target computed values for existing rows. Never set in what is read from the target.
     pub needs_check: bool,
+    /// The DDL also replaces the table's chunks with this marker. Never set in what is read from the target.
+    pub restarts_copy: Option<Restart>,
     /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
     pub kept_rows: Option<Box<KeptRows>>,
 }
@@ -52,6 +54,7 @@ impl StoredTableDef {
             tool_table: None,
             needs_check: false,
             kept_rows: None,
+            restarts_copy: None,
         }
     }
 
@@ -64,6 +67,7 @@ impl StoredTableDef {
             tool_table: None,
             needs_check: false,
             kept_rows: None,
+            restarts_copy: None,
         }
     }
 

@@ -86,14 +86,14 @@ const COLUMNS: [(&str, &str); 16] = [
   epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), last_key VARBINARY(3072) NULL,
   state ENUM('planned','copying','done'), row_count BIGINT, byte_count BIGINT,
   snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, snap_server VARCHAR(255) NULL,
-  duplicate_count BIGINT, has_collided BOOL,
+  duplicate_count BIGINT, has_collided BOOL, is_replicated BOOL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
     ),
     (
         TABLE_DEF,
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
   create_sql MEDIUMTEXT, existence VARCHAR(16),
-  src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL, deleted_sql MEDIUMTEXT,
+  src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), from_sequence_number)",
     ),
     (
@@ -101,7 +101,6 @@ const COLUMNS: [(&str, &str); 16] = [
         "task VARCHAR(128), source VARCHAR(64),
   n_appliers INT UNSIGNED,
   start_time VARCHAR(64),
-  is_copy_left BOOL,
   replay MEDIUMTEXT,
   binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
   table_command VARCHAR(64),
@@ -133,9 +132,9 @@ const COLUMNS: [(&str, &str); 16] = [
     ),
     (
         TABLE_COPY,
-        "task VARCHAR(128), source VARCHAR(64), table_schema VARCHAR(64), table_name VARCHAR(64), batch BIGINT UNSIGNED,
+        "task VARCHAR(128), source VARCHAR(64), table_schema VARCHAR(64), table_name VARCHAR(64),
   contents LONGBLOB NOT NULL,
-  PRIMARY KEY (task, table_schema, table_name, source, batch)",
+  PRIMARY KEY (task, table_schema, table_name, source)",
     ),
     (
         TABLE_CHECK,

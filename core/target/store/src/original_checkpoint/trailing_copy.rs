@@ -24,7 +24,7 @@ use crate::fence::{
     records::{table_def, task_fact, task_fact::Fact},
     row,
     row::{Lock, RowColumns, Which},
-    tables::{FACT, PREPARED},
+    tables::PREPARED,
 };
 
 /// DM's columns. Its unique key is a primary key here, because some targets demand one.
@@ -53,12 +53,11 @@ pub enum TrailingCopyOutcome {
     DmRuns,
 }
 
-/// `is_past_copy` returns whether the full copy holds no change after a location. Before that, DM would repeat such
-/// changes. `is_ghost` returns whether a stored definition is that of a ghost table.
+/// `is_ghost` returns whether a stored definition is that of a ghost table.
 pub async fn write(
     target: &FenceTarget,
     appliers: ApplierActivity,
-    is_past_copy: impl Fn(&Resume) -> bool,
+
     is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
     let mut conn = target.connector().connect().await?;
@@ -68,7 +67,7 @@ pub async fn write(
         execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
     }
     execute(&mut conn, "BEGIN").await?;
-    let outcome = write_rows(&mut conn, target, appliers, is_past_copy, is_ghost).await?;
+    let outcome = write_rows(&mut conn, target, appliers, is_ghost).await?;
     execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
     let _closed = conn.disconnect().await;
     Ok(outcome)
@@ -78,7 +77,7 @@ async fn write_rows(
     conn: &mut Conn,
     target: &FenceTarget,
     appliers: ApplierActivity,
-    is_past_copy: impl Fn(&Resume) -> bool,
+
     is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
     // Locking a missing row would lock the gap, in which other sources insert their rows.
@@ -104,16 +103,11 @@ async fn write_rows(
     if handover.is_some() {
         store(conn, target, &Fact::Handover(None)).await?;
     }
-    let has_passed_copy = is_past_copy(&resume);
-    let mut is_ready = has_passed_copy && u32::try_from(resume.location.position.offset).is_ok();
+
+    let mut is_ready = u32::try_from(resume.location.position.offset).is_ok();
     // DM would resume after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
-    // Passing the copy is final: later file numbers or MariaDB GTIDs may be lower, and would seem to be in it.
-    if has_passed_copy && has_all_tables && !task_fact::load(conn, target).await?.is_copy_left {
-        let (facts, condition) = (target.table(FACT), target.condition());
-        execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
-    }
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
     let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
     is_ready &= !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));

@@ -11,20 +11,13 @@ use dm_subtask::{config::ResolvedSubtask, context::UnitContext};
 use mysql_async::Conn;
 use tracing::info;
 
-use crate::{
-    error::Error,
-    identity,
-    identity::TableIdentity,
-    options::SnapshotConsistency,
-    snapshot::{self, ReadView},
-    source,
-};
+use crate::{error::Error, identity, identity::TableIdentity, options::SnapshotConsistency, source, view};
 
 /// How often DDL may interfere with opening the snapshot before the subtask backs off.
 const TRIES: u32 = 5;
 
 pub(super) struct Snapshot {
-    pub(super) view: ReadView,
+    pub(super) view: read_view::ReadView,
     /// Names and CREATE DATABASE statements.
     pub(super) databases: Vec<(String, String)>,
     pub(super) tables: Vec<SourceTable>,
@@ -47,15 +40,15 @@ impl Snapshot {
         consistency: SnapshotConsistency,
     ) -> Result<Self, Error> {
         let source = Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone()).await?;
-        let mut conn = source.connector.connect().await?;
+        let mut conn = source.rows.connect().await?;
         if source.facts.log_bin {
-            read_view::prepared_xa::wait_for_decisions(&mut conn).await?;
+            read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
         }
         for _ in 0..TRIES {
             let before = read_tables(&mut conn, resolved).await?;
             let databases = read_databases(&mut conn, resolved, &before).await?;
             let names: Vec<TableName> = before.iter().map(|table| table.entry.name.clone()).collect();
-            let view = snapshot::open(&source, &context.cell, n_readers, consistency, &names).await?;
+            let view = view::open(&source, &context.cell, n_readers, consistency, &names).await?;
             let tables = read_tables(&mut conn, resolved).await?;
             if before.len() == tables.len()
                 && before.iter().zip(&tables).all(|(before, after)| before.is_same(after))

@@ -4,7 +4,7 @@
 //! that an earlier owner sent keeps running, and is waited for.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
 };
 
@@ -25,6 +25,7 @@ use dm_subtask::{
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{copy::locked, error::Error};
@@ -35,9 +36,14 @@ const SORT_BUFFER: (&str, &str) = ("innodb_ddl_buffer_size", "GREATEST(@@innodb_
 /// Makes the server refuse to drop an index that another table's foreign key refers to.
 const CHECK_FOREIGN_KEYS: (&str, &str) = ("foreign_key_checks", "1");
 
+const ONLINE_LOG_TOO_BIG: u16 = 1799;
+
 /// Mirrors `dm_deferred_index`, and publishes the progress of the builds in the subtask's status.
 #[derive(Debug)]
-pub(crate) struct PendingIndexes {
+pub struct PendingIndexes {
+    /// Cancelled when all rows are copied.
+    pub(super) all_rows: CancellationToken,
+    failure: Mutex<Option<EarlyEnd>>,
     target: Arc<FenceTarget>,
     cell: StatusCell,
     tables: Mutex<BTreeMap<TableName, PendingTable>>,
@@ -51,6 +57,16 @@ struct PendingTable {
     /// An earlier owner's ALTER, which may still be running.
     sent: Option<Intent>,
     state: BuildState,
+    /// The source tables whose rows the build waits for.
+    shards: Vec<TableName>,
+    /// Replication has written more during a build than `innodb_online_alter_log_max_size` allows.
+    has_overflowed: bool,
+}
+
+impl PendingTable {
+    fn is_open(&self) -> bool {
+        matches!(self.state, BuildState::Waiting | BuildState::Building(_))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +80,47 @@ enum BuildState {
 
 impl PendingIndexes {
     pub(crate) fn new(ownership: &Ownership) -> Self {
-        Self { target: Arc::clone(&ownership.target), cell: ownership.context.cell.clone(), tables: Mutex::default() }
+        Self {
+            target: Arc::clone(&ownership.target),
+            cell: ownership.context.cell.clone(),
+            tables: Mutex::default(),
+            all_rows: CancellationToken::new(),
+            failure: Mutex::default(),
+        }
+    }
+
+    /// The target tables that lack indexes.
+    pub fn tables(&self) -> BTreeSet<TableName> {
+        locked(&self.tables).iter().filter(|(_, it)| it.is_open()).map(|(table, _)| table.clone()).collect()
+    }
+
+    /// Builds a table's indexes without waiting for its remaining rows. Returns whether it has them.
+    pub fn build_now(&self, table: &TableName) -> bool {
+        locked(&self.tables).get_mut(table).is_none_or(|pending| {
+            pending.shards.clear();
+            !pending.is_open()
+        })
+    }
+
+    /// Lets all builders work, because all rows are copied.
+    pub fn build_all(&self) {
+        self.all_rows.cancel();
+    }
+
+    /// # Errors
+    /// A build has failed.
+    pub fn are_built(&self) -> Result<bool, EarlyEnd> {
+        locked(&self.failure).take().map_or_else(|| Ok(!locked(&self.tables).values().any(PendingTable::is_open)), Err)
+    }
+
+    pub(super) fn fail(&self, end: EarlyEnd) {
+        locked(&self.failure).get_or_insert(end);
+    }
+
+    /// Whether a table that is due must be built without concurrent writes.
+    pub(super) fn has_exclusive(&self, is_loaded: impl Fn(&TableName) -> bool) -> bool {
+        let is_exclusive = |it: &&PendingTable| it.is_open() && (it.has_overflowed || !it.complete.has_row_key());
+        locked(&self.tables).values().filter(is_exclusive).any(|it| it.shards.iter().all(&is_loaded))
     }
 
     /// Reads what earlier owners have left. `intents` are those that the takeover found.
@@ -80,17 +136,22 @@ impl PendingIndexes {
             let complete = parse(&row.table, &row.create_sql)?;
             self.update(&row.table, |it| it.complete = complete);
             if row.is_own {
-                self.claim(&row.table);
+                self.claim(&row.table, &[]);
             }
         }
         Ok(())
     }
 
     /// Makes this subtask responsible for the table's deferred indexes, and returns whether it has any.
-    pub(super) fn claim(&self, table: &TableName) -> bool {
+    pub(super) fn claim(&self, table: &TableName, shards: &[TableName]) -> bool {
         let is_pending = locked(&self.tables).get(table).is_some_and(|it| it.state != BuildState::Built);
         if is_pending {
-            self.update(table, |it| it.state = BuildState::Waiting);
+            self.update(table, |it| {
+                it.shards = shards.to_vec();
+                if it.state == BuildState::Unclaimed {
+                    it.state = BuildState::Waiting;
+                }
+            });
         }
         is_pending
     }
@@ -104,13 +165,18 @@ impl PendingIndexes {
     }
 
     /// Drops the deferrable indexes of a table that the copy has just created. If the target refuses, they stay.
-    pub(super) async fn defer(&self, table: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {
+    pub(super) async fn defer(
+        &self,
+        table: &TableName,
+        shards: Vec<TableName>,
+        writer: &mut Writer,
+    ) -> Result<(), EarlyEnd> {
         let Some(create_sql) = self.show_create(table).await? else { return Ok(()) };
         let complete = parse(table, &create_sql)?;
         let Some(sql) = complete.drop_sql(table) else { return Ok(()) };
         let record = deferred_index::put(&self.target, table, &create_sql);
         writer.write(&[record]).await.map_err(WriteRefusal::into_early_end)?;
-        self.update(table, |it| (it.complete, it.state) = (complete, BuildState::Waiting));
+        self.update(table, |it| (it.shards, it.complete, it.state) = (shards, complete, BuildState::Waiting));
         fail_point::pass("indexes-recorded");
         match writer.ddl_piece(&self.piece(table, sql, CHECK_FOREIGN_KEYS), None, &|_| {}).await {
             Ok(()) => info!(%table, "secondary indexes deferred until the rows are copied"),
@@ -120,17 +186,13 @@ impl PendingIndexes {
         Ok(())
     }
 
-    /// Reserves a waiting table that `is_loaded` for [`build`](Self::build).
+    /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build).
     pub(super) fn take(&self, is_loaded: impl Fn(&TableName) -> bool) -> Option<TableName> {
         let mut tables = locked(&self.tables);
         let (table, pending) =
-            tables.iter_mut().find(|(table, it)| it.state == BuildState::Waiting && is_loaded(table))?;
+            tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && it.shards.iter().all(&is_loaded))?;
         pending.state = BuildState::Building(IndexBuild::default());
         Some(table.clone())
-    }
-
-    pub(super) fn n_waiting(&self) -> usize {
-        locked(&self.tables).values().filter(|it| it.state == BuildState::Waiting).count()
     }
 
     /// Adds the indexes that the table lacks, if it exists, and then deletes its row.
@@ -138,14 +200,14 @@ impl PendingIndexes {
         let PendingTable { complete, piece, sent, .. } = self.update(table, |it| it.clone());
         if let Some(sent) = &sent {
             match self.missing(table, &complete).await? {
-                Some(add) => self.add(table, add, Some(sent), writer).await?,
+                Some(add) => drop(self.add(table, add, Some(sent), writer).await?),
                 None => writer.end_ddl(sent).await.map_err(WriteRefusal::into_early_end)?,
             }
         }
         // The earlier owner's statement may have been the one that drops the indexes.
-        if let Some(add) = self.missing(table, &complete).await? {
-            self.add(table, add, None, writer).await?;
-        }
+        while let Some(add) = self.missing(table, &complete).await?
+            && !self.add(table, add, None, writer).await?
+        {}
         fail_point::pass("indexes-built");
         writer
             .write(&deferred_index::remove(&self.target, table, piece))
@@ -155,22 +217,31 @@ impl PendingIndexes {
         Ok(())
     }
 
+    /// Returns false if the statement has to be repeated while replication waits.
     async fn add(
         &self,
         table: &TableName,
         add: AddIndexes,
         sent: Option<&Intent>,
         writer: &mut Writer,
-    ) -> Result<(), EarlyEnd> {
+    ) -> Result<bool, EarlyEnd> {
         let AddIndexes { sql, names } = add;
         info!(%table, indexes = names.join(", "), "building secondary indexes");
         let show = |ddl| self.update(table, |it| it.state = BuildState::Building(progress(&names, ddl)));
-        writer.ddl_piece(&self.piece(table, sql, SORT_BUFFER), sent, &show).await.map_err(|refusal| match refusal {
-            WriteRefusal::Data { number, message } => {
-                Error::IndexBuild { target: table.clone(), number, message }.into()
+        match writer.ddl_piece(&self.piece(table, sql, SORT_BUFFER), sent, &show).await {
+            Ok(()) => Ok(true),
+            Err(WriteRefusal::Data { number: ONLINE_LOG_TOO_BIG, .. })
+                if !self.update(table, |it| it.has_overflowed) =>
+            {
+                warn!(%table, "innodb_online_alter_log_max_size is too small: replication waits for the next build");
+                self.update(table, |it| it.has_overflowed = true);
+                Ok(false)
             }
-            WriteRefusal::EarlyEnd(end) => end,
-        })
+            Err(WriteRefusal::Data { number, message }) => {
+                Err(Error::IndexBuild { target: table.clone(), number, message }.into())
+            }
+            Err(WriteRefusal::EarlyEnd(end)) => Err(end),
+        }
     }
 
     async fn missing(&self, table: &TableName, complete: &SecondaryIndexes) -> Result<Option<AddIndexes>, Error> {
@@ -208,8 +279,14 @@ impl PendingIndexes {
     fn update<T>(&self, table: &TableName, change: impl FnOnce(&mut PendingTable) -> T) -> T {
         let mut tables = locked(&self.tables);
         let piece = tables.values().map(|it| it.piece + 1).max().unwrap_or(0);
-        let new =
-            PendingTable { complete: SecondaryIndexes::default(), piece, sent: None, state: BuildState::Unclaimed };
+        let new = PendingTable {
+            complete: SecondaryIndexes::default(),
+            piece,
+            sent: None,
+            state: BuildState::Unclaimed,
+            shards: Vec::new(),
+            has_overflowed: false,
+        };
         let result = change(tables.entry(table.clone()).or_insert(new));
         let mut indexes = IndexesView::default();
         for (table, pending) in tables.iter() {

@@ -9,8 +9,7 @@ use dm_config::subtask::copy_rules::CopyRules;
 use dm_copy_plan::{
     Chunk, ChunkKey,
     ledger::{Ledger, planned},
-    revision::OwnRows,
-    timeline::SnapshotPosition,
+    position::SnapshotPosition,
 };
 use dm_dumpfile::{Contents, Limits, Segment};
 use dm_dumpreader::{Dump, Survey};
@@ -30,19 +29,19 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use crate::{
-    REPORT_EVERY, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, plan::RoutedTable,
-    planned_table::PlannedTable, show, target,
+    REPORT_EVERY, Round, error::Error, identity::TableIdentity, plan::RoutedTable, planned_table::PlannedTable, show,
+    target,
 };
 
 /// Keeps each transaction in the target small.
 const STATEMENTS_AT_ONCE: usize = 1000;
 
 /// Makes the plan, unless rows were already loaded by a stored one.
-pub(crate) async fn ensure(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
+pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     if !run.ownership.config.binary_columns.is_empty() {
         Box::pin(restart_for_binary_columns(run)).await?;
     }
-    if locked(&run.ledger).has_copied_rows() {
+    if run.ledger().has_copied_rows() {
         return Ok(());
     }
     let (ownership, n_threads) = (run.ownership, run.options.n_pairs);
@@ -70,7 +69,7 @@ pub(crate) async fn ensure(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
     store(run, &statements).await?;
     info!(n_tables = tables.len(), n_segments = chunks.len(), location = %start.location, "dump checked");
     dm_subtask::fail_point::pass("plan");
-    *locked(&run.ledger) = Ledger::new(chunks);
+    *run.ledger() = Ledger::new(chunks);
     let server = ownership.source.facts.server_uuid.clone();
     run.estimate(&tables, &SnapshotPosition { server, location: start.location });
     Ok(())
@@ -78,8 +77,8 @@ pub(crate) async fn ensure(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
 
 /// Drops each unfinished table that was created before its column was added to `binary-columns`, and discards its
 /// checkpoints. A table that may have rows of another origin stays.
-async fn restart_for_binary_columns(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
-    let ledger = locked(&run.ledger).clone();
+async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
+    let ledger = run.ledger().clone();
     let chunks = super::segments(&ledger)?;
     let mut tables = super::route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
     tables.retain(|name, _| !ledger.is_done(name));
@@ -89,14 +88,14 @@ async fn restart_for_binary_columns(run: &mut SnapshotRun<'_>) -> Result<(), Ear
         let there = found.get(&routed.target.table);
         if let Some(known) = run.known.get(name)
             && run.needs_binary(name, there.map(|it| &it.table_def))
-            && run.own_rows(name, routed, &mut to).await? == OwnRows::Yes
+            && run.owns_rows(name, routed, &mut to).await?
             && run.clear(name, routed, &known.table_def, there, &mut writer).await?
         {
             let own = chunks.iter().filter(|(row, _)| row.table == *name).map(|(_, segment)| segment.clone());
             let rows = chunk_rows(name, &Vec::from_iter(own));
             let statements = Vec::from_iter(rows.iter().map(|row| chunk::put(&run.ownership.target, row)));
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
-            rows.into_iter().for_each(|row| locked(&run.ledger).put(row));
+            rows.into_iter().for_each(|row| run.ledger().put(row));
         }
     }
     let _closed = to.disconnect().await;
@@ -195,7 +194,7 @@ async fn create_sequences(to: &mut Conn, ownership: &Ownership, contents: &Conte
 }
 
 /// Replaces an earlier plan. Replication starts with these definitions and database defaults.
-fn statements(run: &SnapshotRun<'_>, contents: &Contents, chunks: &[ChunkRow], start: &Start) -> Vec<SqlWrite> {
+fn statements(run: &Round<'_>, contents: &Contents, chunks: &[ChunkRow], start: &Start) -> Vec<SqlWrite> {
     let Ownership { target, takeover, source, config, .. } = run.ownership;
     let definition = |table, create_sql, copied| {
         let from_sequence_number = takeover.taken.resume.low_watermark;
@@ -204,7 +203,7 @@ fn statements(run: &SnapshotRun<'_>, contents: &Contents, chunks: &[ChunkRow], s
             &TableDefRow { existence: Existence::Exists, table, from_sequence_number, create_sql, copied },
         )
     };
-    let mut statements: Vec<_> = locked(&run.ledger).tables().map(|table| chunk::remove(target, table)).collect();
+    let mut statements: Vec<_> = run.ledger().tables().map(|table| chunk::remove(target, table)).collect();
     statements.push(table_def::clear(target));
     for name in databases(run.ownership, contents).iter().filter(|name| contents.databases[*name].charset.is_some()) {
         statements.push(definition(TableName::new(name.as_str(), ""), contents.create_database_sql(name), None));
@@ -225,7 +224,7 @@ fn statements(run: &SnapshotRun<'_>, contents: &Contents, chunks: &[ChunkRow], s
     statements
 }
 
-async fn store(run: &mut SnapshotRun<'_>, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
+async fn store(run: &mut Round<'_>, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
     let mut writer = run.writer(0)?;
     for some in statements.chunks(STATEMENTS_AT_ONCE) {
         writer.write(some).await.map_err(WriteRefusal::into_early_end)?;

@@ -11,6 +11,7 @@ use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
     change::RowChange,
     sqlgen::{self, Dml, WriteMode},
+    undecided,
 };
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 
@@ -71,7 +72,7 @@ impl Run {
         let mut statements = Vec::new();
         for changes in self.changes.chunk_by(stand_together) {
             let children = changes.first().and_then(RowChange::children);
-            // `only`: the full copy already includes the parent's change, so only its cascade (`walk`) is written.
+            // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is written.
             if !children.is_some_and(|children| children.only) {
                 statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
             }
@@ -82,6 +83,16 @@ impl Run {
 }
 
 impl Batch {
+    /// Applies the source's answers to [`undecided::queries`]. `None` if they are invalid; the batch is then unusable.
+    pub fn decide(&mut self, answers: Vec<u8>) -> Option<()> {
+        let mut answers = answers.into_iter();
+        for run in &mut self.runs {
+            run.changes = undecided::decide(std::mem::take(&mut run.changes), &mut answers)?;
+        }
+        self.n_rows = self.changes().count();
+        answers.next().is_none().then_some(())
+    }
+
     /// The statements after the fence, in order. This needs CPU time for each row: call it in the applier's task, not
     /// in the driver.
     pub fn statements(&self) -> Vec<Dml> {

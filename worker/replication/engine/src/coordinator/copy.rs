@@ -131,6 +131,9 @@ impl TableStream {
 }
 
 impl Coordinator {
+/// Keeps these suspended tables out of catch-up streams, in place of those of the last call.
+pub fn hold_for_round(&mut self, tables: std::collections::BTreeSet<TableName>) { self.between_streams = tables; }
+
     /// Resets the table's attempts, because an operator requested an immediate retry. No copy of the table may be
     /// running.
     pub fn forget_attempts(&mut self, table: &TableName) {

@@ -24,7 +24,6 @@ mod plan;
 
 use std::collections::VecDeque;
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_model::UnixMillis;
 
 pub use self::plan::{MergedStep, merged_steps};
@@ -44,12 +43,10 @@ use super::{
     Command, Config, Counters, RunError,
     interrupt::Interrupt,
     read::Work,
-    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer},
+    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer, UnfinishedTables},
 };
 
 /// Takes one DDL event through the stages, and lends each the state that it needs.
-///
-/// `overlap` determines which changes the full copy already includes.
 pub(super) struct DdlPipeline<'a> {
     pub(super) config: &'a Config,
     /// The reader's binlog position, and the sequence number of the transaction being read.
@@ -61,7 +58,7 @@ pub(super) struct DdlPipeline<'a> {
     pub(super) online_ddl: &'a mut OnlineDdl,
     /// Ends each transaction and queues its work for the committer.
     pub(super) sequencer: &'a mut Sequencer,
-    pub(super) overlap: &'a mut OverlapFilter,
+    pub(super) unfinished: &'a mut UnfinishedTables,
     pub(super) counters: &'a mut Counters,
     /// Outgoing requests to the code that drives the engine, such as a warning to log or a table to compare.
     pub(super) questions: &'a mut VecDeque<Command>,
@@ -112,9 +109,9 @@ impl DdlPipeline<'_> {
         named: &DdlObjects,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, Interrupt> {
+        self.lookup().wait_for_indexes(named)?;
         // With gh-ost and similar tools, the final RENAME is replaced with the ALTER that the tool ran on its copy.
-        let online =
-            &self.online_ddl.online_change(self.cursor, &self.sequencer.pending, self.schemas, self.overlap, &event)?;
+        let online = &self.online_ddl.online_change(self.cursor, &self.sequencer.pending, self.schemas, &event)?;
         let event = &DdlEvent { rewritten: online.pieces(), ..event };
         self.lookup().complete(event)?;
 
@@ -129,18 +126,15 @@ impl DdlPipeline<'_> {
     }
 
     fn plan(&mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, RunError> {
-        // `rank` places the DDL among the full copy's snapshot positions. `existing` lists the source tables that feed
-        // the same target tables, and `trial` is a scratch copy of the definitions.
-        let rank = self.overlap.enter(&self.cursor.stream.change_position());
+        // `existing` lists the source tables that feed the same target tables, and `trial` is a scratch copy of the
+        // definitions.
         let planner = DdlPlanner {
             config: self.config,
             catalog: &self.schemas.catalog,
             sharing: &self.schemas.sharing,
             existing: &self.census().existing_around(event.ddl_pieces()),
             views: &self.schemas.views,
-            overlap: self.overlap,
-            rank,
-            position: self.cursor.stream.change_position(),
+            stream: &self.cursor.stream,
             table_defs: self.schemas.table_defs.trial(self.cursor.number()),
         };
         planner.plan(event).map_err(|DdlRefusal { error, sql }| self.cursor.ddl_error(&error, &sql))
@@ -154,7 +148,6 @@ impl DdlPipeline<'_> {
             pending: &self.sequencer.pending,
             foreign_keys: self.foreign_keys,
             schemas: self.schemas,
-            overlap: self.overlap,
         }
     }
 
@@ -163,7 +156,6 @@ impl DdlPipeline<'_> {
             config: self.config,
             cursor: self.cursor,
             pending: &self.sequencer.pending,
-            overlap: self.overlap,
             detached: self.detached,
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
@@ -178,18 +170,13 @@ impl DdlPipeline<'_> {
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
             online_ddl: self.online_ddl,
+            unfinished: self.unfinished,
             counters: self.counters,
             questions: self.questions,
         }
     }
 
     fn census(&self) -> TableCensus<'_> {
-        TableCensus {
-            config: self.config,
-            cursor: self.cursor,
-            detached: self.detached,
-            schemas: self.schemas,
-            overlap: self.overlap,
-        }
+        TableCensus { config: self.config, cursor: self.cursor, detached: self.detached, schemas: self.schemas }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use dm_copy_plan::position::SnapshotPosition;
 use dm_ddl::{
     effects::{Consequences, Effect},
     table::Table,
@@ -68,6 +69,9 @@ pub enum Input {
     Prepared { commit: UnknownCommit, found: PreparedTransactions },
     /// Begin no source transaction after this one. `None` removes the limit.
     ReadUntil(Option<SequenceNumber>),
+    /// Begin no source transaction once this position is reached, whatever `ReadUntil` allows; see
+    /// [`Engine::take_stopped`](super::Engine::take_stopped). It replaces the previous position. `None` resumes reading.
+    StopAt(Option<SnapshotPosition>),
     /// These tables are back in the main stream, with these definitions. Only valid while `ReadUntil` pauses reading.
     Returned(Vec<StoredTableDef>),
     /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` and the history of all

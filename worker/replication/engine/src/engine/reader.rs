@@ -18,7 +18,6 @@ mod xa;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, UnixMillis, error};
 use dm_row::expression_filter::RowFilters;
@@ -34,7 +33,7 @@ use self::{
 use super::{
     Blocked, Command, Config, Counters, Error, RunError, Start,
     ddl::{DdlPipeline, OnlineDdl},
-    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer},
+    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer, UnfinishedTables},
 };
 use crate::{
     source::{
@@ -82,8 +81,7 @@ pub(super) struct Reader {
     online_ddl: OnlineDdl,
     pub(super) xa: XaState,
     row_filters: RowFilters,
-    /// Drops the changes that the full copy already includes.
-    overlap: OverlapFilter,
+    unfinished: UnfinishedTables,
     /// Determines whether a statement-format event can have changed a replicated table.
     pub(super) tracer: Tracer,
     /// What the next event waits for.
@@ -97,11 +95,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(config: Arc<Config>, start: Start) -> Self {
-        let Start { resume, rows: _, table_defs, copied, children, prepared, role } = start;
-        let overlap = OverlapFilter::new(copied, |table| {
-            // A table without a route stops the run at its first row.
-            config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
-        });
+        let Start { resume, rows: _, table_defs, unfinished, children, prepared, role } = start;
         // Which tables existed at which transaction.
         let history = History::of(&table_defs);
         let table_defs = TableDefs::new(table_defs, resume.low_watermark, config.case_sensitive);
@@ -119,7 +113,7 @@ impl Reader {
             online_ddl: OnlineDdl::new(Arc::clone(&config)),
             xa: XaState::default(),
             row_filters: RowFilters::new(),
-            overlap,
+            unfinished: UnfinishedTables::new(unfinished),
             tracer: Tracer::default(),
             blocked_on: None,
             last_ts: None,
@@ -231,6 +225,7 @@ impl Reader {
 
     /// Resumes applying these tables, with these definitions, after a second binlog reader has caught them up.
     pub(super) fn take_back(&mut self, tables: Vec<StoredTableDef>) {
+        tables.iter().for_each(|entry| self.unfinished.finish(&entry.table));
         self.detached.take_back(&self.cursor, &mut self.schemas, tables);
     }
 
@@ -311,6 +306,7 @@ impl Reader {
             Blocked::Prepare => !self.xa.is_searching(),
             // A reader that is catching up waits at such a DDL until the main reader has passed it.
             Blocked::SchemaDdl(_) => self.detached.has_main_passed_ddl(&self.cursor),
+            Blocked::Indexes(_) => false,
             // The engine checks these itself, before it calls the reader.
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
@@ -325,7 +321,6 @@ impl Reader {
             detached: &mut self.detached,
             schemas: &mut self.schemas,
             sequencer: &mut self.sequencer,
-            overlap: &mut self.overlap,
             questions: &mut self.questions,
         }
     }
@@ -341,7 +336,7 @@ impl Reader {
             foreign_keys: &mut self.foreign_keys,
             online_ddl: &mut self.online_ddl,
             sequencer: &mut self.sequencer,
-            overlap: &mut self.overlap,
+            unfinished: &mut self.unfinished,
             counters: &mut self.counters,
         }
     }
@@ -355,7 +350,7 @@ impl Reader {
             foreign_keys: &mut self.foreign_keys,
             online_ddl: &mut self.online_ddl,
             sequencer: &mut self.sequencer,
-            overlap: &mut self.overlap,
+            unfinished: &mut self.unfinished,
             counters: &mut self.counters,
             questions: &mut self.questions,
         }

@@ -114,6 +114,7 @@ struct World<'a> {
 #[derive(PartialEq)]
 enum End {
     Crashed,
+    AtView,
     Drained,
 }
 
@@ -166,10 +167,7 @@ impl<'a> World<'a> {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        if let Some(copied) = &self.copied {
-            copied.write(self.plan, &mut self.target, &mut self.rng)?;
-        }
-        while self.ownership()? == End::Crashed {}
+        while self.ownership()? != End::Drained {}
         Ok(())
     }
 
@@ -182,11 +180,9 @@ impl<'a> World<'a> {
         }
         let rows = self.target.rows();
         let mut fresh = start(self.plan.shape, &config);
-        let mut held = dm_copy_plan::overlap_filter::Copied::default();
         if let Some(copied) = &self.copied {
-            fresh.resume.location.position = copied.start(self.broken);
-            fresh.resume.location.gtid = self.history.binlog.gtids(fresh.resume.location.position.offset);
-            held = copied.filters(self.plan, &self.history, self.broken);
+            fresh.unfinished = copied.unfinished(self.plan, &self.target);
+            fresh.role.stop_at = copied.view(&self.history);
         }
         let mut resume =
             resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()).unwrap_or(fresh.resume);
@@ -195,18 +191,7 @@ impl<'a> World<'a> {
             self.target.forget_committed_above();
         }
         let table_defs = self.target.table_defs.clone();
-        let mut engine = Engine::new(
-            config,
-            Start {
-                resume,
-                rows,
-                table_defs,
-                copied: held,
-                children: Vec::new(),
-                role: super::StreamRole::default(),
-                prepared: Vec::new(),
-            },
-        );
+        let mut engine = Engine::new(config, Start { resume, rows, table_defs, ..fresh });
         let mut events = self.connect(&mut engine)?;
         let mut todo: Vec<Todo> = Vec::new();
         let mut is_draining = false;
@@ -223,7 +208,12 @@ impl<'a> World<'a> {
                         return Ok(End::Drained);
                     }
                     Command::Report(reached) => self.report(&engine, reached.low_watermark)?,
-                    command => {
+                    mut command => {
+                        if let (Command::Run { batch, .. }, false) = (&mut command, self.is(Broken::KeysUndecided)) {
+                            let answers =
+                                dm_row::undecided::queries(batch.changes()).flat_map(|sql| copied::answer(&sql));
+                            batch.decide(answers.collect()).ok_or("the answers do not fit the batch")?;
+                        }
                         let work = note(command);
                         if self.is(Broken::ReadyWhenSent)
                             && let Some(Todo::Run { applier, batch, .. }) = &work
@@ -234,6 +224,15 @@ impl<'a> World<'a> {
                         todo.extend(work);
                     }
                 }
+            }
+            if let Some((copied, (view, pause))) = self.copied.as_mut().zip(engine.take_stopped()) {
+                let stored =
+                    dm_fence::resume(&self.target.rows(), StreamId::MAIN).ok_or("no progress row at a view")?;
+                if !view.is_at(&pause.point.source_uuid, &stored.location) || stored.low_watermark != pause.point.number
+                {
+                    return Err(format!("the view is at {}, the progress rows at {}", view.location, stored.location));
+                }
+                return copied.round(self.plan, &self.history, &mut self.target).map(|()| End::AtView);
             }
             self.now.0 += self.rng.i64(0..50);
             let input = if may_crash && self.rng.usize(..120) == 0 {

@@ -7,6 +7,7 @@
 //! | [`Cursor`] | the binlog position and the sequence number of the current event |
 //! | [`Schemas`] | routes, and the table definitions of source and target |
 //! | [`DetachedTables`] | which tables this stream applies |
+//! | [`UnfinishedTables`] | which rows the target holds of the tables that are being copied |
 //! | [`PendingWork`] | uncommitted DDLs, and the transactions that wait for them |
 //! | [`ForeignKeys`] | the source's foreign keys and their cascades |
 //! | [`Sequencer`] | transaction boundaries, and the queue to the committer |
@@ -21,6 +22,7 @@ mod rollback;
 mod running_ddls;
 mod schemas;
 mod sequencer;
+mod unfinished;
 
 pub(super) use self::{
     cursor::Cursor,
@@ -29,4 +31,5 @@ pub(super) use self::{
     pending::PendingWork,
     schemas::Schemas,
     sequencer::Sequencer,
+    unfinished::UnfinishedTables,
 };

@@ -192,8 +192,11 @@ pub enum Blocked {
     Prepare,
     /// The next DDL is about this table or its schema, and the main stream has to pass it first.
     SchemaDdl(TableName),
-    /// The reader is paused by `ReadUntil`, to meet another binlog reader of the subtask or to stay behind it.
+    /// The reader is paused by `ReadUntil`, to meet another binlog reader of the subtask or to stay behind it; or
+    /// by `StopAt`.
     OtherStream,
+    /// The next DDL names this target table, whose deferred indexes must be built first. Only a new run continues.
+    Indexes(TableName),
     /// Too many bytes are in flight.
     Memory,
     /// So many transactions wait that a progress row could not contain the set of those that are committed; or the log

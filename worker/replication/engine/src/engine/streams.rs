@@ -5,6 +5,7 @@
 //!
 //! The coordinator pauses a reader with the input `ReadUntil`, and the reader is *held* once it has stopped there.
 
+use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
 use dm_schema::StoredTableDef;
 
@@ -36,12 +37,37 @@ impl Engine {
         let is_held = (self.is_at_limit() || waits_for_main)
             && self.ending == Ending::Running
             && (self.reader.detached.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
-        is_held.then(|| ReaderPause {
+        is_held.then(|| self.pause(waits_for_main))
+    }
+
+    /// `Some`, once for each `StopAt`, when the reader has stopped at or after its position and a progress row says that
+    /// everything read is committed.
+    pub fn take_stopped(&mut self) -> Option<(SnapshotPosition, ReaderPause)> {
+        if self.is_stop_reported || !self.is_at_stop() || self.ending != Ending::Running || !self.committer.is_settled()
+        {
+            return None;
+        }
+        self.is_stop_reported = true;
+        let mut pause = self.pause(false);
+        // After a failover, the position is the former server's until the new one has sent a transaction.
+        pause.point.source_uuid = self.reader.stream().server_of_read().to_owned();
+        Some((self.stop_at.clone()?, pause))
+    }
+
+    pub(super) fn is_at_stop(&self) -> bool {
+        let stream = self.reader.stream();
+        self.stop_at.as_ref().is_some_and(|position| {
+            self.reader.cursor.is_between_transactions() && position.is_reached(stream.server_of_read(), stream.read())
+        })
+    }
+
+    fn pause(&mut self, waits_for_main: bool) -> ReaderPause {
+        ReaderPause {
             point: self.reader.cursor.read_point(),
             resumed: self.reader.cursor.numbering.committed().committed_above,
             table_defs: self.reader.own_table_defs(),
             waits_for_main,
-        })
+        }
     }
 
     /// Describes what the DDLs on these appliers block. The caller has determined that they are long-running.

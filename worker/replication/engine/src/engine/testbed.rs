@@ -1,11 +1,6 @@
 //! For tests: a binlog that is built event by event, target tables, and a configuration without rules.
 
 use dm_binlog::EventType;
-use dm_copy_plan::{
-    overlap_filter::Copied,
-    table_filter::TableFilter,
-    timeline::{Rank, SnapshotPosition, Timeline},
-};
 use dm_ddl::{
     SqlMode,
     table::{Table, parse_create},
@@ -378,17 +373,8 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
         },
         rows: Vec::new(),
         table_defs: Vec::new(),
-        copied: Copied::default(),
+        unfinished: Default::default(),
         children: Vec::new(),
         prepared: Vec::new(),
     }
-}
-
-/// The state of a copy that was read from `server` when its binlog ended at these offsets.
-pub(crate) fn copied(server: &str, ends: &[u64], filters: Vec<(TableName, TableFilter<Rank>)>) -> Copied {
-    let snapshot_position = |end: &u64| SnapshotPosition {
-        server: server.to_owned(),
-        location: Location::new(BinlogPosition::new(FILE, *end), None),
-    };
-    Copied { timeline: Timeline::new(ends.iter().map(snapshot_position)).expect("one server"), filters }
 }

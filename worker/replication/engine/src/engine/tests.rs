@@ -1,9 +1,5 @@
 //! Scripts with expected output: events of the source go in, commands come out.
 
-use dm_copy_plan::{
-    table_filter::TableFilter,
-    timeline::{Rank, SnapshotPosition, Timeline},
-};
 use dm_ddl::table::Table;
 use dm_model::{
     TableName, UnixMillis,
@@ -14,7 +10,7 @@ use expect_test::{Expect, expect};
 
 use super::{
     Blocked, Command, Config, DdlOutcome, Engine, Input, Merges, RunError, Start,
-    testbed::{Binlog, Shape, config, copied, start, table_def},
+    testbed::{Binlog, Shape, config, start, table_def},
 };
 use crate::source::{
     binlog_operator::{BinlogAction, Operator},
@@ -28,6 +24,7 @@ mod merged;
 mod online_ddl;
 mod replayed_cascades;
 mod rollbacks;
+mod rounds;
 mod streams;
 mod tidb;
 mod xa;
@@ -473,55 +470,6 @@ fn statements_on_tables_that_are_not_replicated_are_passed() {
         drained
     "#]],
     );
-}
-
-#[test]
-fn rows_the_snapshot_holds_are_not_applied_again() {
-    let mut binlog = Binlog::new(Shape::MariaDb);
-    one_insert(&mut binlog, &t(), 1);
-    let copied_to = binlog.end;
-    one_insert(&mut binlog, &t(), 2);
-    let config = config(Shape::MariaDb);
-    let mut start = start(Shape::MariaDb, &config);
-    start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
-    let mut script = Script::new(config, start, CREATE);
-    script.run(&binlog).unwrap();
-    expect![[r#"
-        open applier 0
-        report 0
-        applier 0 idle low_watermark 0 at 4, 0 definitions
-        read target `s`.`t`
-        read source `s`.`t`
-        applier 0 run transactions 2 above 1 at 143: +["2", "NULL"]
-        applier 0 idle low_watermark 2 at 282, 0 definitions
-        report 2
-        drained
-    "#]]
-    .assert_eq(&script.log);
-}
-
-/// The copy was read from a server that is gone; its replica has other positions, lower or higher, for the same
-/// transactions.
-#[test]
-fn what_the_copy_holds_is_told_by_gtid_on_another_server() {
-    for (position_of_copy, shape) in
-        [(4, Shape::MariaDb), (1 << 40, Shape::MariaDb), (4, Shape::MySqlGtid), (1 << 40, Shape::MySqlGtid)]
-    {
-        let mut binlog = Binlog::new(shape);
-        (1..=4).for_each(|id| one_insert(&mut binlog, &t(), id));
-        let config = config(shape);
-        let mut start = start(shape, &config);
-        let second_end = binlog.events.iter().map(|event| event.start).nth(binlog.events.len() / 2).unwrap();
-        let position = dm_model::BinlogPosition::new("old-bin.000007", position_of_copy);
-        let location = dm_model::Location::new(position, binlog.gtids(second_end));
-        start.resume.source_uuid = "old".to_owned();
-        start.copied.timeline = Timeline::new([SnapshotPosition { server: "old".to_owned(), location }]).unwrap();
-        start.copied.filters = vec![(t(), TableFilter::Single(Rank(0)))];
-        let mut script = Script::new(config, start, CREATE);
-        script.run(&binlog).unwrap();
-        let written: Vec<bool> = (1..=4).map(|id| script.log.contains(&format!(r#"+["{id}", "NULL"]"#))).collect();
-        assert_eq!(written, [false, false, true, true], "{}", script.log);
-    }
 }
 
 /// The result of reading three inserts of the domain 0 from a replica.

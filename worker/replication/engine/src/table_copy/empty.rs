@@ -6,7 +6,7 @@
 //! This supports the workaround for a merged table whose rows cannot be attributed to shards: the operator suspends all
 //! shards, empties the table, and runs `table copy` for each. A `TableStream` is the stored state of such a shard.
 
-use std::collections::BTreeMap;
+
 
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
@@ -18,9 +18,7 @@ use crate::table_stream::{TableStream, TargetRows};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyTarget {
     suspended: Vec<Suspension>,
-    /// By source: the number of the last batch of rows whose keys a copy has recorded in `dm_table_copy`.
-    last_batches: BTreeMap<String, u64>,
-}
+    }
 
 /// Identifies one suspension of a table. It changes when a stream commits a change of the table, or a copy completes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,14 +33,14 @@ struct Suspension {
 
 impl EmptyTarget {
     /// `detached`: the rows of all sources of the task.
-    pub fn new(detached: &[(String, TableStream)], last_batches: BTreeMap<String, u64>) -> Self {
-        // Leave out shards that may still write: a binlog reader applies them, or a copy is under way (`Partial`).
+    pub fn new(detached: &[(String, TableStream)]) -> Self {
+        // Leave out shards that may still write: a binlog reader applies them, or a copy may be under way.
         let writes = |row: &TableStream| {
-            row.stream().is_some() || (row.reason.rows == TargetRows::Partial && !row.reason.is_paused)
+            row.stream().is_some() || (!row.reason.is_paused && (row.is_on_its_way() || row.reason.rows == TargetRows::Partial))
         };
         let suspended =
             detached.iter().filter(|(_, row)| !writes(row)).map(|(source, row)| Suspension::of(source, row));
-        Self { suspended: suspended.collect(), last_batches }
+        Self { suspended: suspended.collect()}
     }
 
     /// Whether the table was suspended when the target was found empty, and has made no progress since.
@@ -50,10 +48,6 @@ impl EmptyTarget {
         self.suspended.contains(&Suspension::of(source, row))
     }
 
-    /// The rows of the batches up to this one are gone. Their keys may belong to other shards by now.
-    pub fn last_batch(&self, source: &str) -> u64 {
-        self.last_batches.get(source).copied().unwrap_or_default()
-    }
 }
 
 impl Suspension {

@@ -3,11 +3,12 @@
 //! A copy that overwrites rows by key relies on the binlog for all key changes. But DDL such as
 //! `ALTER TABLE t DROP PARTITION p0` removes rows or changes keys without logging row events.
 
+use dm_copy_plan::coverage::keeps_values;
 use dm_ddl::{
     ParseContext, Piece, SqlMode, StatementKind,
     alter::{Change, PartitionChange},
     statement::Body,
-    table::{Column, DataType, Table},
+    table::{Column, Table},
 };
 
 use crate::table_stream::{TableState, TableStream, TargetRows};
@@ -70,19 +71,4 @@ fn key_columns(table: &Table) -> impl Iterator<Item = &Column> {
         .filter_map(|index| table.index_columns(index))
         .flatten()
         .filter_map(|at| table.columns.get(at))
-}
-
-fn keeps_values(old: &Column, new: &Column) -> bool {
-    use DataType as T;
-    let width =
-        |of: &DataType| [T::TinyInt, T::SmallInt, T::MediumInt, T::Int, T::BigInt].iter().position(|it| it == of);
-    let is_as_wide = match (&old.data_type, &new.data_type) {
-        (T::VarChar { n_chars: old }, T::VarChar { n_chars: new }) => old <= new,
-        (old, new) => old == new || (width(old).is_some() && width(old) < width(new)),
-    };
-    // A column that becomes AUTO_INCREMENT gets a number in place of 0.
-    is_as_wide
-        && old.name.eq_ignore_ascii_case(&new.name)
-        && old.unsigned == new.unsigned
-        && (old.auto_increment || !new.auto_increment)
 }

@@ -13,7 +13,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_copy_plan::overlap_filter::Copied;
 use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
@@ -37,22 +36,11 @@ pub struct Stored<'a> {
     pub low_watermark: SequenceNumber,
 }
 
-/// What the target's meta tables record about the task's full copy.
-#[derive(Debug, Clone, Copy)]
-pub struct FullCopy<'a> {
-    pub copied: &'a Copied,
-    /// The copy used the task's current allow list and routes.
-    pub has_same_rules: bool,
-}
-
 impl Stored<'_> {
     /// Whether the full copy has stored all tables, so that the binlog need not be read. `now`: the source's tables.
-    pub fn is_listed_by(&self, copy: FullCopy<'_>, spelling: Spelling, now: &[TableName]) -> bool {
+    pub fn is_listed_by(&self, is_copied_with_same_rules: bool, spelling: Spelling, now: &[TableName]) -> bool {
         let gone = self.seem_gone(spelling);
-        // The timeline lists the copy's snapshots, and is empty if there was no copy.
-        copy.copied.timeline.oldest().is_some()
-            && copy.has_same_rules
-            && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
+        is_copied_with_same_rules && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
     }
 
     /// The tables that are stored as dropped or renamed at the watermark. They may exist nevertheless: a CREATE TABLE

@@ -8,6 +8,7 @@ use dm_ddl::table::Table;
 use dm_row::{
     change::{Children, RowChange},
     mapping::{self, Mapping},
+    undecided::Undecided,
 };
 
 use crate::tables::catalog::Routed;
@@ -22,12 +23,12 @@ pub(crate) struct PostponedRow {
     pub routed: Arc<Routed>,
     /// The source's table definition as of the row.
     pub table_def: Arc<Table>,
-    /// Whether the before image (and, below, the after image) is applied. The full copy may already include either
-    /// half.
+    /// Whether the before image (and, below, the after image) is applied. The copy may have reached only one.
     pub takes_old: bool,
     pub takes_new: bool,
     /// The foreign-key cascades that the change causes.
     pub children: Option<Box<Children>>,
+    pub undecided: Option<Box<Undecided>>,
 }
 
 /// Why a change cannot be computed.
@@ -55,6 +56,6 @@ impl PostponedRow {
         before.truncate(mapping.n_source_columns());
         after.truncate(mapping.n_source_columns());
         let change = mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after));
-        Ok(change.map_err(Error::Map)?.with_children(self.children.clone()))
+        Ok(change.map_err(Error::Map)?.with_children(self.children.clone()).with_conditions(self.undecided.clone()))
     }
 }

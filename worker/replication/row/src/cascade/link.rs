@@ -93,7 +93,7 @@ impl Link {
         [CascadeAction::Delete, CascadeAction::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
     }
 
-    /// Whether the action is harmless for rows that were copied after it, when the table's changes are replayed.
+    /// Whether the action is harmless for rows that were written after it, when the table's changes are replayed.
     ///
     /// A newer row that the action matches by mistake has a later row event, whose replay restores it. This fails if
     /// the row got its value from `ON UPDATE CASCADE`, or if a newer row has replaced it through a unique key.

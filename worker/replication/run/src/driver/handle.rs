@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::SequenceNumber;
 use dm_insight::profile::Probe;
 use dm_model::TableName;
@@ -32,7 +33,12 @@ pub(super) enum Request {
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),
-    Status { status: Box<Status>, waits: TargetWaits },
+    Status {
+        status: Box<Status>,
+        waits: TargetWaits,
+    },
+    /// The stream has stopped at or after the position of [`Input::StopAt`], and has committed all that it has read.
+    Reached(Box<(SnapshotPosition, ReaderPause)>),
     Ended(Box<StreamEnd>),
 }
 

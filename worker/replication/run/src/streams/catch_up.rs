@@ -1,7 +1,7 @@
 //! Runs catch-up streams until their tables can return to the main stream.
 //!
-//! A catch-up stream works in rounds: each reads as far as the main stream had read when the round began. After a short
-//! round the main stream stops reading, and the catch-up stream advances to the same position.
+//! A catch-up stream works in laps: each reads as far as the main stream had read when the lap began. After a short
+//! lap the main stream stops reading, and the catch-up stream advances to the same position.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use tracing::info;
 
 use super::Streams;
 
-/// How long the main stream waits for a catch-up stream. It grows with every round, so that tables also return where
+/// How long the main stream waits for a catch-up stream. It grows with every lap, so that tables also return where
 /// the target is far away or busy.
 const FIRST_HOLD: Duration = Duration::from_millis(200);
-const HOLD_PER_ROUND: Duration = Duration::from_millis(20);
+const HOLD_PER_LAP: Duration = Duration::from_millis(20);
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Round {
+pub(super) struct Lap {
     number: u32,
     since: Instant,
     held: oneshot::Receiver<ReaderPause>,
@@ -36,7 +36,7 @@ impl Streams {
     pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let has_tables = self.core.tables_of(stream).next().is_some();
         match (self.running.get(stream).is_some(), has_tables) {
-            (true, true) => self.next_round(stream).await?,
+            (true, true) => self.next_lap(stream).await?,
             (true, false) => self.end(stream).await,
             // The tables are already assigned to this stream, which was stopped, for example by a restart.
             (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
@@ -66,23 +66,31 @@ impl Streams {
     async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
         let (stream, stored) = (role.stream, self.control.load(role.stream).await?);
         self.open(role, stored);
-        self.begin_round(stream, 0);
+        self.begin_lap(stream, 0);
         Ok(())
     }
 
-    fn begin_round(&mut self, stream: StreamId, number: u32) {
+    pub(super) fn begin_lap(&mut self, stream: StreamId, number: u32) {
         if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
-            self.rounds
-                .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
+            // A view may lie behind events that have no number, such as a rotation.
+            let stops_earlier =
+                self.rounds.stop_at(stream).is_some_and(|it| main.status.read.has_reached(&it.location));
+            let limit = if stops_earlier { SequenceNumber(u64::MAX) } else { main.last_read() };
+            self.laps.insert(stream, Lap { number, since: Instant::now(), held: handle.read_until(limit) });
         }
     }
 
-    /// Once a round has finished, tries to return the tables if it was short, and otherwise starts the next round.
-    async fn next_round(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
-        let Some(round) = self.rounds.get_mut(&stream) else { return Ok(()) };
-        let Ok(held) = round.held.try_recv() else { return Ok(()) };
-        let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
-        let is_near = round.since.elapsed() <= hold;
+    /// Only the full copy has rounds in the main stream, because they stop all its tables.
+    fn may_return(&self, stream: StreamId) -> bool {
+        self.rounds.is_first_copy() || !self.core.tables_of(stream).any(|row| self.rounds.is_unfinished(&row.table))
+    }
+
+    /// Once a lap has finished, tries to return the tables if it was short, and otherwise starts the next lap.
+    async fn next_lap(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
+        let Some(lap) = self.laps.get_mut(&stream) else { return Ok(()) };
+        let Ok(held) = lap.held.try_recv() else { return Ok(()) };
+        let (number, hold) = (lap.number, (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD));
+        let is_near = lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
         if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
@@ -93,14 +101,14 @@ impl Streams {
             handle.feed(self.core.main_watermark(main.status.reached.clone()));
         }
         // After a restart the main stream may be behind.
-        let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;
+        let can_meet = main.last_read() >= held.point.number && !held.waits_for_main && self.may_return(stream);
         if is_near && can_meet {
             self.meet(stream, hold).await?;
             // Let the main stream read again.
             self.running.feed_main(Input::ReadUntil(None));
         }
         if self.core.tables_of(stream).next().is_some() {
-            self.begin_round(stream, number.saturating_add(u32::from(can_meet)));
+            self.begin_lap(stream, number.saturating_add(u32::from(can_meet)));
         }
         Ok(())
     }
@@ -124,6 +132,11 @@ impl Streams {
             self.commit(rows, Vec::new()).await?;
             self.running.feed_main(Input::Returned(catch_up.table_defs));
             info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+            if self.rounds.is_first_copy() {
+                // It restarts with the ranges that these tables have now.
+                self.close_stream(StreamId::MAIN).await?;
+                self.open_main().await?;
+            }
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dm_copy_plan::coverage::Unfinished;
 use dm_fence::{Intent, ProgressRow, Resume, StreamId};
 use dm_model::error::{Report, Retry};
 use dm_mysql::Purpose;
@@ -28,6 +29,7 @@ pub(super) struct StoredStream {
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) intents: Vec<Intent>,
     pub(super) to_check: TablesToCheck,
+    pub(super) unfinished: Unfinished,
 }
 
 #[derive(Debug)]
@@ -71,6 +73,7 @@ impl Control {
         let rows = stream::rows(&mut conn, target, stream).await?;
         let table_defs = table_defs::load(&mut conn, target).await?;
         let intents = intent::read(&mut conn, target).await?;
+        let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
         let prepared = if stream == StreamId::MAIN { prepared_xa::load(&mut conn, target).await? } else { Vec::new() };
         let _closed = conn.disconnect().await;
@@ -81,7 +84,7 @@ impl Control {
             resume.location.gtid = None;
         }
         let prepared = prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
-        Ok(StoredStream { resume, rows, table_defs, prepared, intents, to_check })
+        Ok(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished })
     }
 
     pub(super) async fn keep_alive(&mut self) {

@@ -1,4 +1,4 @@
-//! Starts and stops the copies of single tables during replication, one foreign-key group at a time.
+//! Starts and stops the preparation of table copies, one foreign-key group at a time. Rounds then copy the rows.
 //!
 //! Whatever the outcome, the copy's progress rows are closed to further commits, and its rows in `dm_table_stream` are
 //! reloaded. A failed copy stops no other table.
@@ -20,7 +20,7 @@ use dm_replication::{
     table_stream::{TableState, TableStream, TargetRows},
 };
 use dm_runtime::clock;
-use dm_store::fence::{SqlWrite, stream};
+use dm_store::fence::{SqlWrite, chunk, stream};
 use dm_subtask::{
     end::{EarlyEnd, UnitEnd},
     log_field,
@@ -128,6 +128,7 @@ impl Streams {
             }
             // A copy that was to repair differing values is put off: the table resumes, and is compared again later.
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
+            Some(CopyStep::Start(_)) if self.rounds.is_running() => {}
             Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group) {
                 Ok(order) => self.start_copy(fk_group, order).await?,
                 Err(error) => self.core.copy_failed(&fk_group, &error, clock::wall()),
@@ -139,6 +140,9 @@ impl Streams {
 
     async fn start_copy(&mut self, fk_group: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
         let targets: Vec<TableName> = fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
+        if !targets.iter().all(|it| self.rounds.copier.indexes().build_now(it)) {
+            return Ok(());
+        }
         self.long_ddls.give_up(|target| targets.contains(target)).await;
         // A DELETE that was sent as a step of an earlier DDL keeps running after its client has disconnected. Revoke
         // it, so that it cannot remove the copied rows.
@@ -159,14 +163,15 @@ impl Streams {
             &ReadPoint::default(),
         );
         self.control.write(&reset).await?;
-        let Some(row) = self.control.load(StreamId::TABLE_COPY).await?.rows.pop() else { return Ok(()) };
+        let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
+        let Some(row) = stored.rows.pop() else { return Ok(()) };
         let writer = Arc::new(Mutex::new(self.ownership.writer(row)));
         let (progress_tx, progress) = watch::channel(String::new());
         let job = CopyJob {
             ownership: Arc::clone(&self.ownership),
             config: Arc::new(Config { operators: self.commands.operators(), ..(*self.config).clone() }),
-            copied: self.source.copied.clone(),
-            snapshots: self.snapshots,
+            copier: Arc::clone(&self.rounds.copier),
+            unfinished: stored.unfinished,
             order,
             is_in_safe_mode: self.running.handles().any(|handle| handle.status.safe_mode),
             writer: Arc::clone(&writer),
@@ -187,11 +192,11 @@ impl Streams {
         };
         let fk_group = self.copy.as_ref().map(|copy| copy.fk_group.clone()).unwrap_or_default();
         let recreated = fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
-        let events: Vec<String> = recreated.map(|it| format!("{it}: the automatic copy is complete")).collect();
+        let recreated = Vec::from_iter(recreated.cloned());
         self.end_copy_of(&fk_group).await?;
         match ended {
-            Ok(CopyEnd::Complete) => {
-                self.ddl_log.report(&events);
+            Ok(CopyEnd::Prepared) => {
+                self.rounds.automatic.extend(recreated);
                 // Freshly copied tables no longer need a pending comparison with the source.
                 for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it)) {
                     self.end_check(&table, ddl).await?;
@@ -247,6 +252,7 @@ impl Streams {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
         let mut suspended = table_defs::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
         let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
+        self.rounds.set_unfinished(stored.unfinished);
         suspended.retain(|row| fk_group.contains(&row.table));
         stored.table_defs.retain(|entry| fk_group.contains(&entry.table));
         let mut replayed: Vec<TableStream> =
@@ -264,6 +270,6 @@ impl Streams {
         let Some(main) = self.running.main() else { return Ok(()) };
         let Some(row) = self.core.copy_planner().without_copy(table, &main.status.reached) else { return Ok(()) };
         warn!(%table, "the table's pending changes or copy are given up: its schema is dropped, or it has left the task");
-        self.commit(vec![row], Vec::new()).await
+        self.commit(vec![row], vec![chunk::remove(&self.ownership.target, table)]).await
     }
 }

@@ -8,7 +8,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
 use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
@@ -22,7 +21,7 @@ use crate::look_ahead::LogAhead;
 /// The state of the main stream, as stored in the target.
 pub(super) struct Known<'a> {
     pub(super) resume: &'a Resume,
-    pub(super) copied: &'a Copied,
+    pub(super) is_copied: bool,
     pub(super) table_defs: &'a [StoredTableDef],
     pub(super) detached: &'a [TableStream],
 }
@@ -36,7 +35,7 @@ pub(super) async fn learn(
 ) -> Result<Vec<StoredTableDef>, EarlyEnd> {
     let (resume, server) = (begin.resume, &ownership.source.facts.server_uuid);
     // A full copy has stored all table definitions. A binlog position of another server cannot be scanned from.
-    if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
+    if begin.is_copied || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }
     let spelling = Spelling::new(config);

@@ -14,7 +14,7 @@ use dm_subtask::{
     status::{DetachedState, DetachedTable},
 };
 
-use super::{copy::RunningCopy, running::RunningStreams};
+use super::{copy::RunningCopy, rounds::Rounds, running::RunningStreams};
 
 /// A read-only view of the state that the explanations depend on.
 pub(super) struct SuspendedTables<'a> {
@@ -22,6 +22,7 @@ pub(super) struct SuspendedTables<'a> {
     pub(super) core: &'a Coordinator,
     pub(super) running: &'a RunningStreams,
     pub(super) copy: Option<&'a RunningCopy>,
+    pub(super) rounds: &'a Rounds,
 }
 
 impl SuspendedTables<'_> {
@@ -117,6 +118,11 @@ impl SuspendedTables<'_> {
             TableState::NeedsCopy(why) => (DetachedState::NeedsCopy, why.clone(), command("copy")),
             _ if row.reason.is_paused => {
                 (DetachedState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
+            }
+            TableState::Applied(_) | TableState::Ready
+                if self.rounds.is_unfinished(&row.table) && self.core.awaited_ddl(&row.table).is_none() =>
+            {
+                (DetachedState::Copying, self.rounds.progress_of(&row.table), String::new())
             }
             TableState::Applied(stream) => {
                 (DetachedState::CatchingUp, format!("stream {stream} applies its changes"), String::new())

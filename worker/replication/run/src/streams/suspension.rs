@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::task::OnRefused;
-use dm_fence::{Resume, StreamId};
+use dm_fence::{Restart, Resume, StreamId};
 use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{TableName, error::Retry};
 use dm_replication::{
@@ -17,7 +17,7 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_store::fence::{SqlWrite, stream, task_fact, task_fact::Fact};
+use dm_store::fence::{SqlWrite, chunk, stream, task_fact, task_fact::Fact};
 use dm_subtask::{
     assignment::{TableAction, TableCommand},
     end::{EarlyEnd, UnitEnd},
@@ -26,6 +26,9 @@ use dm_subtask::{
 use tracing::{info, warn};
 
 use super::{StreamEnd, Streams, table_defs};
+
+/// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash leads to that.
+const INCOMPLETE_CASCADE: u32 = 60036;
 
 impl Streams {
     /// Handles a stream that has exited. Returns its error unless a restart, or suspending some tables, lets
@@ -36,6 +39,12 @@ impl Streams {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
             Err(early_end) => return Err(early_end),
         };
+        if let Some((children, _)) = end.refused.as_ref().filter(|_| failure.report.code == INCOMPLETE_CASCADE) {
+            warn!(tables = log_field::list(children), reason = %failure.report.message, "tables are copied again");
+            self.close_stream(stream).await?;
+            let restarts = children.iter().flat_map(|it| chunk::restart(&self.ownership.target, it, Restart::Stale));
+            return self.control.write(&Vec::from_iter(restarts)).await;
+        }
         let config = &self.ownership.config;
         let failed = StreamFailure {
             stream,
@@ -111,6 +120,7 @@ impl Streams {
         mut statements: Vec<SqlWrite>,
         change: impl Fn(&mut TableStream),
     ) -> Result<(), EarlyEnd> {
+        Box::pin(self.end_round_of(tables)).await?;
         let mut closed = BTreeMap::new();
         loop {
             // Stopping a stream may reveal another foreign key, which enlarges the group.
@@ -145,6 +155,7 @@ impl Streams {
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.tell_validator();
         self.core.add_checks(stored.to_check);
+        self.rounds.set_unfinished(stored.unfinished);
         Ok(stored.resume)
     }
 }

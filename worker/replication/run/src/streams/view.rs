@@ -46,12 +46,16 @@ impl Streams {
     /// Updates the status that users and the leader see.
     fn show(&mut self, probe: Option<Box<Probe>>) {
         let Some(main) = self.running.main() else { return };
+        if self.rounds.is_first_copy() {
+            return;
+        }
         let source = self.source_end.borrow().clone();
         let tables = SuspendedTables {
             ownership: &self.ownership,
             core: &self.core,
             running: &self.running,
             copy: self.copy.as_ref(),
+            rounds: &self.rounds,
         };
         let detached = tables.list(&main.status, &source);
         let mut status = main.status.clone();

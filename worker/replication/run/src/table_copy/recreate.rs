@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dm_copy::View;
 use dm_fence::ReadPoint;
 use dm_model::TableName;
 use dm_mysql::schema;
@@ -14,7 +15,7 @@ use dm_store::{
     fence::{kept_rows, table_def},
     validation::ValidationStore,
 };
-use dm_subtask::{end::EarlyEnd, table_snapshot::TableSnapshot};
+use dm_subtask::end::EarlyEnd;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{CopyJob, TableCopyPlan};
@@ -43,7 +44,7 @@ impl CopyJob {
     pub(super) async fn recreate_targets(
         &self,
         plans: &[TableCopyPlan],
-        snapshot: &mut dyn TableSnapshot,
+        view: &View,
         point: &ReadPoint,
     ) -> Result<(), EarlyEnd> {
         let plans: Vec<&TableCopyPlan> = plans.iter().filter(|plan| plan.due.row.is_to_recreate()).collect();
@@ -57,7 +58,8 @@ impl CopyJob {
         for TableCopyPlan { due, source, .. } in plans {
             // The main stream may have yet to alter the other side of a foreign key. The copy itself then tries again, and
             // reports the error.
-            if source.is_some() && snapshot.ensure_target(&due.row.table, &due.target).await.is_err() {
+            if source.is_some() && view.ensure_target(&self.ownership, &due.row.table, &due.target.table).await.is_err()
+            {
                 self.notify(format!("it creates {} when the other tables have reached its snapshot", due.row.table));
                 while self.main_watermark().await?.number < point.number {
                     self.writer.lock().await.ping().await;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use dm_copy_plan::timeline::SnapshotPosition;
+use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::{ProgressRow, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::error::Retry;
 use dm_replication::{
@@ -82,7 +82,7 @@ impl CopyJob {
             tokio::select! {
                 biased;
                 Some((_, event)) = events.recv() => match event {
-                    StreamEvent::Committed(_) => {}
+                    StreamEvent::Committed(_) | StreamEvent::Reached(_) => {}
                     StreamEvent::Status { status, .. } => {
                         let (read, end) = (&status.read.position, &limit.snapshot.location.position);
                         self.notify(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
@@ -96,7 +96,7 @@ impl CopyJob {
         let point = reached?.point;
         // The source sends a transaction to replicas shortly before it becomes visible to snapshots. So replication may
         // already be past the snapshot, and a new one is needed.
-        if !limit.is_at(&point.source_uuid, &point.location)
+        if !limit.snapshot.is_at(&point.source_uuid, &point.location)
             || plans.iter().any(|it| it.due.row.progress.last() > point.number)
         {
             return Err(not_now(format!("the binlog does not lead to the snapshot at {}", limit.snapshot.location)));
@@ -120,7 +120,13 @@ impl CopyJob {
             resume: self.resume(&rows, StreamId::TABLE_COPY)?,
             rows,
             table_defs,
-            copied: self.copied.clone(),
+            // An interrupted repair has left chunks, but the target has all keys.
+            unfinished: self
+                .unfinished
+                .clone()
+                .into_iter()
+                .filter(|(it, _)| !tables.iter().any(|row| row.table == *it && row.is_to_repair()))
+                .collect(),
             children: Vec::new(),
             prepared: Vec::new(),
             role: StreamRole {

@@ -1,8 +1,10 @@
 //! Inspects the source and the target before a table copy, and chooses each table's copy method. The method depends,
 //! among other things, on whether the target table is empty or shared with other shards. No user rows are changed here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use dm_copy_plan::coverage::Coverage;
+use dm_fence::Restart;
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -24,8 +26,8 @@ use crate::sharing;
 impl CopyJob {
     pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, EarlyEnd> {
         let (config, fence) = (&self.config, &self.ownership.target);
-        let mut entries = self.source_tables().await?;
-        let known: BTreeSet<TableName> = self.order.known.iter().chain(entries.keys()).cloned().collect();
+        let listed = self.source_tables().await?;
+        let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
         let mut conn = self.connect().await?;
         let targets = self.order.tables.iter().map(|due| due.target.table.clone()).collect();
         if let Some(found) = triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await? {
@@ -37,8 +39,7 @@ impl CopyJob {
             .map(|(source, table, progress, reason)| (source, TableStream { table, progress, reason }))
             .collect();
         // Capture the shards' state before checking for emptiness. It is stored if a merged table turns out empty.
-        let last_batches = table_copy::last_batches(&mut conn, fence).await?;
-        let if_empty = EmptyTarget::new(&detached, last_batches);
+        let if_empty = EmptyTarget::new(&detached);
         let (mut from, mut to) = (
             TableDefReader::new(self.ownership.source.connector.clone()),
             TableDefReader::new(fence.connector().clone()),
@@ -48,7 +49,7 @@ impl CopyJob {
         for mut due in self.order.tables.clone() {
             let target = due.target.table.clone();
             let (now, there) = (from.read(&due.row.table).await?, to.read(&target).await?);
-            let source = entries.remove(&due.row.table).zip(now);
+            let source = now.filter(|_| listed.contains(&due.row.table));
             let is_detached_elsewhere =
                 detached.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
             // If another source has not started yet, assume that it shares the target, so that its rows are safe.
@@ -56,15 +57,12 @@ impl CopyJob {
                 is_detached_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
             let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
-            let void_batch = match kind {
-                TargetKind::Unmarked => {
-                    self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty)).await?
-                }
-                TargetKind::Own | TargetKind::Marked => u64::MAX,
-            };
+            if kind == TargetKind::Unmarked {
+                self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty)).await?;
+            }
             let found = TableSurvey {
                 kind,
-                source: source.as_ref().map(|(_, now)| now),
+                source: source.as_ref(),
                 target: there.as_ref(),
                 is_target_empty,
                 has_fk_group: self.order.tables.len() > 1,
@@ -83,42 +81,42 @@ impl CopyJob {
                 // The new target table owes nothing to the earlier definition.
                 due.stored = None;
             }
-            plans.push(TableCopyPlan { due, source, kind, method, void_batch, stale_children });
+            plans.push(TableCopyPlan { due, source, kind, method, stale_children });
         }
         let _closed = conn.disconnect().await;
         Ok(plans)
     }
 
-    async fn source_tables(&self) -> Result<BTreeMap<TableName, TableEntry>, EarlyEnd> {
+    async fn source_tables(&self) -> Result<BTreeSet<TableName>, EarlyEnd> {
         let all = schema::tables(&mut self.ownership.source.check_connection().await?, None).await?;
         let named =
-            all.into_iter().filter(TableEntry::is_table).map(|it| (Spelling::new(&self.config).of_table(&it.name), it));
-        Ok(named.filter(|(name, _)| is_replicated(&self.config, name)).collect())
+            all.into_iter().filter(TableEntry::is_table).map(|it| Spelling::new(&self.config).of_table(&it.name));
+        Ok(named.filter(|name| is_replicated(&self.config, name)).collect())
     }
 
     /// Determines whether a merged table was emptied while the shard was detached, so that none of its old rows remain.
-    /// Returns the number of the last batch whose rows need not be deleted.
     async fn note_emptiness(
         &self,
         conn: &mut Conn,
         due: &mut DueTable,
         empty: Option<&EmptyTarget>,
-    ) -> Result<u64, EarlyEnd> {
+    ) -> Result<(), EarlyEnd> {
         let (fence, source) = (&self.ownership.target, self.config.source.as_str());
         // Store the observation for the other shards: once this one is copied, the table is no longer empty.
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;
         }
         let notes: Vec<EmptyTarget> = table_copy::load_empty(conn, fence, &due.target.table).await?;
-        // An earlier attempt was interrupted. Only its batches since the table was last empty still have rows.
-        if due.row.reason.rows == TargetRows::Inserted {
-            return Ok(notes.iter().map(|note| note.last_batch(source)).max().unwrap_or_default());
+        match (self.unfinished.get(&due.row.table), &mut due.row.reason.rows) {
+            (Some(Coverage::Restart(Restart::Empty)), rows) => *rows = TargetRows::None,
+            (Some(Coverage::Restart(Restart::Stale)), rows) => *rows = TargetRows::Partial,
+            (Some(Coverage::Ranges(_)) | None, _) => {}
         }
         // A note covers a shard that was suspended when the table was empty, and has written nothing since.
         if empty.is_some() || notes.iter().any(|note| note.covers(source, &due.row)) {
             due.row.reason.rows = TargetRows::None;
         }
-        Ok(u64::MAX)
+        Ok(())
     }
 }
 

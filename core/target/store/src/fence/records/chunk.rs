@@ -5,7 +5,7 @@
 //!
 //! The `snap_*` columns hold a chunk's snapshot position.
 
-use dm_fence::{ChunkRow, ChunkState};
+use dm_fence::{ChunkRow, ChunkState, Restart};
 use dm_model::{BinlogPosition, GtidSet, Location, TableName};
 use dm_mysql::{
     Error, Result,
@@ -29,8 +29,8 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
-         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided) \
-         VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided, \
+         is_replicated) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::CHUNK),
         target.key(),
         literal(&chunk.table.schema),
@@ -48,7 +48,8 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
         literal_or_null(snap_gtid.as_deref()),
         literal_or_null(position.map(|_| chunk.server.as_str())),
         chunk.n_duplicates,
-        chunk.has_collided
+        chunk.has_collided,
+        chunk.is_replicated
     ))
 }
 
@@ -63,14 +64,27 @@ pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
     ))
 }
 
+/// Replaces the chunks of a table, so that its copy begins again.
+pub fn restart(target: &FenceTarget, table: &TableName, restart: Restart) -> [SqlWrite; 2] {
+    [remove(target, table), put(target, &ChunkRow::unplanned(table.clone(), restart))]
+}
+
 /// All chunks of the subtask, by table and number.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
+    select(conn, target, "TRUE").await
+}
+
+/// All chunks of the tables whose copy is not finished.
+pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
+    let (name, own) = (target.table(tables::CHUNK), target.condition());
+    let unfinished = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND state <> 'done'");
+    select(conn, target, &format!("(src_schema, src_table) IN ({unfinished})")).await
+}
+
+async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
-    let sql = format!(
-        "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, chunk",
-        target.table(TABLE),
-        target.condition()
-    );
+    let (name, own) = (target.table(TABLE), target.condition());
+    let sql = format!("SELECT * FROM {name} WHERE {own} AND {condition} ORDER BY src_schema, src_table, chunk");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
     rows.iter()
         .map(|row| {
@@ -94,6 +108,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>
                 n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
                 n_duplicates: column(row, TABLE, 16, "duplicate_count")?,
                 has_collided: column(row, TABLE, 17, "has_collided")?,
+                is_replicated: column(row, TABLE, 18, "is_replicated")?,
                 snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
                 server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
             })

@@ -17,7 +17,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     chunk,
-    table_def::{self, CopiedTable, TableDefRow},
+    table_def::{self, TableDefRow},
 };
 use crate::fence::{
     FenceTarget, meta_version, row,
@@ -59,14 +59,12 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
     }
     // Until the first transaction is committed, the current row is that of the full copy.
     let planned = replaced().find(|row| row.copied.is_some());
-    if let Some(planned) = planned.filter(|_| !create_sql.is_empty()) {
-        let chunks = chunk::load(&mut conn, target).await?;
-        let mut positions = chunks.iter().filter(|chunk| chunk.table == *table).map(|chunk| &chunk.snapshot);
-        // The bounds of the chunks then decide which changes the copy contains.
-        let needs_key = positions.next().is_some_and(|first| positions.any(|other| other != first));
-        if needs_key && chunk_key(planned.planned_sql()) != chunk_key(&create_sql) {
-            return Ok(TableDefOutcome::InUse);
-        }
+    // The bounds of an unfinished table's chunks are values of its current key.
+    let current = rows.iter().rfind(|row| row.table == *table && row.from_sequence_number <= low);
+    if current.is_some_and(|row| chunk_key(&row.create_sql) != chunk_key(&create_sql))
+        && chunk::load_unfinished(&mut conn, target).await?.iter().any(|chunk| chunk.table == *table)
+    {
+        return Ok(TableDefOutcome::InUse);
     }
     let delete_later = format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
@@ -75,13 +73,12 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         literal(&table.schema),
         literal(&table.table)
     );
-    let deleted_sql = planned.filter(|_| create_sql.is_empty()).map(|row| row.planned_sql().to_owned());
     let row = TableDefRow {
         table: table.clone(),
         from_sequence_number: low,
         create_sql,
         existence: dm_fence::Existence::Exists,
-        copied: planned.and_then(|row| row.copied.clone()).map(|copied| CopiedTable { deleted_sql, ..copied }),
+        copied: planned.and_then(|row| row.copied.clone()),
     };
     for sql in [delete_later.into_bytes(), table_def::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;

@@ -45,15 +45,6 @@ pub struct CopiedTable {
     pub table_id: Option<u64>,
     /// The target table held no row when the copy was planned.
     pub target_was_empty: bool,
-    /// The row's `create_sql` before `binlog-schema delete` cleared it. The chunk bounds still refer to its key.
-    pub deleted_sql: Option<String>,
-}
-
-impl TableDefRow {
-    /// The definition for the full copy's purposes: `create_sql`, even if an operator has deleted it.
-    pub fn planned_sql(&self) -> &str {
-        self.copied.as_ref().and_then(|copied| copied.deleted_sql.as_deref()).unwrap_or(&self.create_sql)
-    }
 }
 
 /// Writes a table definition.
@@ -62,7 +53,7 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
     let table_id = copied.and_then(|copied| copied.table_id);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, existence, \
-         src_created, src_table_id, target_was_empty, deleted_sql) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+         src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::TABLE_DEF),
         target.key(),
         literal(&table_def.table.schema),
@@ -73,7 +64,6 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
         literal_or_null(copied.and_then(|copied| copied.created.as_deref())),
         table_id.map_or_else(|| "NULL".to_owned(), |id| id.to_string()),
         copied.map_or_else(|| "NULL".to_owned(), |copied| copied.target_was_empty.to_string()),
-        literal_or_null(copied.and_then(|copied| copied.deleted_sql.as_deref()))
     ))
 }
 
@@ -198,7 +188,6 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
                     created: named(row, "src_created")?,
                     table_id: named(row, "src_table_id")?,
                     target_was_empty,
-                    deleted_sql: named(row, "deleted_sql")?,
                 }),
             },
         })

@@ -98,3 +98,11 @@ fn name(row: &Row) -> Result<TableName> {
     let schema: String = column(row, TABLE_STREAM, 0, "src_schema")?;
     Ok(TableName::new(schema, column::<String>(row, TABLE_STREAM, 1, "src_table")?))
 }
+
+/// The tables that the main stream does not apply.
+pub async fn detached(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
+    let (name, own) = (target.table(crate::fence::tables::TABLE_STREAM), target.condition());
+    let sql = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND NOT (stream <=> 0)");
+    let rows: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query("read the detached tables"))?;
+    Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+}

@@ -41,10 +41,6 @@ pub struct TaskFacts {
     pub n_appliers: u16,
     /// The last `--start-time` that was used. It must not be used again after a crash.
     pub start_time: Option<String>,
-    /// After the full copy, replication was restarted at another position. From there on, the source may have another
-    /// history with the same server, positions and GTIDs, so the copy's snapshot positions cannot be compared with it.
-    /// For MariaDB it is also set once replication has passed them.
-    pub is_copy_left: bool,
     /// The binlog file that replication was reading.
     pub binlog_file: Option<BinlogFileIdentity>,
 }
@@ -54,7 +50,6 @@ pub struct TaskFacts {
 pub enum Fact {
     Appliers(u16),
     StartTime(Option<String>),
-    CopyLeft,
     BinlogFile(BinlogFileIdentity),
     /// The source's replicated tables that had no stored definition at the last start. Other sources of the task read
     /// them.
@@ -88,7 +83,6 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::CopyRules(rules) => vec![("copy_rules", json_literal(rules))],
         Fact::ListedRules(rules) => vec![("listed_rules", json_or_null(rules.as_ref()))],
         Fact::IgnoredColumns(rules) => vec![("ignored_columns", json_literal(rules))],
-        Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
             ("binlog_file_created", identity.created.to_string()),
@@ -115,7 +109,7 @@ fn json_or_null(value: Option<&impl Serialize>) -> String {
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
     const TABLE: &str = tables::FACT;
     let sql = format!(
-        "SELECT n_appliers, start_time, is_copy_left, binlog_file, binlog_file_created, binlog_file_server FROM {} WHERE {}",
+        "SELECT n_appliers, start_time, binlog_file, binlog_file_created, binlog_file_server FROM {} WHERE {}",
         target.table(TABLE),
         target.condition()
     );
@@ -125,13 +119,12 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
         Err(source) => return Err(dm_mysql::Error::Query { doing: "read the facts about the subtask", source }),
     };
     let Some(row) = row else { return Ok(TaskFacts::default()) };
-    let file: Option<String> = column(&row, TABLE, 3, "binlog_file")?;
-    let created: Option<i64> = column(&row, TABLE, 4, "binlog_file_created")?;
-    let server: Option<String> = column(&row, TABLE, 5, "binlog_file_server")?;
+    let file: Option<String> = column(&row, TABLE, 2, "binlog_file")?;
+    let created: Option<i64> = column(&row, TABLE, 3, "binlog_file_created")?;
+    let server: Option<String> = column(&row, TABLE, 4, "binlog_file_server")?;
     Ok(TaskFacts {
         n_appliers: column::<Option<u16>>(&row, TABLE, 0, "n_appliers")?.unwrap_or_default(),
         start_time: column(&row, TABLE, 1, "start_time")?,
-        is_copy_left: column::<Option<bool>>(&row, TABLE, 2, "is_copy_left")?.unwrap_or_default(),
         binlog_file: file.zip(created).zip(server).map(|((file, created), server)| BinlogFileIdentity {
             file,
             created,

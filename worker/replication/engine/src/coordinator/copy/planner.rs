@@ -40,9 +40,9 @@ impl<'a> CopyPlanner<'a> {
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // The target may hold stale rows from a time when the table was part of the task. A stored definition shows
-        // that, unless it only comes from the initial table list. `Inserted` rows are from an interrupted copy.
+        // that, unless it only comes from the initial table list. 
         if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
-            || self.coordinator.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
+            
         {
             TargetRows::Unknown
         } else {

@@ -9,7 +9,6 @@ mod schema_owner;
 
 use std::collections::BTreeSet;
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
 use dm_rules::reachability::Reachability;
@@ -39,7 +38,6 @@ pub(super) struct DdlAssigner<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
     pub(super) pending: &'a PendingWork,
-    pub(super) overlap: &'a OverlapFilter,
     pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
@@ -214,12 +212,6 @@ impl DdlAssigner<'_> {
     }
 
     fn census(&self) -> TableCensus<'_> {
-        TableCensus {
-            config: self.config,
-            cursor: self.cursor,
-            detached: self.detached,
-            schemas: self.schemas,
-            overlap: self.overlap,
-        }
+        TableCensus { config: self.config, cursor: self.cursor, detached: self.detached, schemas: self.schemas }
     }
 }

@@ -9,6 +9,7 @@
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
+use dm_row::cascade::HeldRows;
 use dm_rules::online_ddl::TableKind;
 use dm_schema::{changed_tables::changed_tables, table_defs::Runs};
 
@@ -54,7 +55,7 @@ impl DdlPipeline<'_> {
                 if is_dropped && is_ahead_of_main {
                     return Err(stop());
                 }
-            } else if self.is_online_swap(&table, &own) {
+            } else if self.is_online_swap(&table, &own) && self.unfinished.held(&table) != HeldRows::Some {
                 // The table's next row event triggers a lookup of the new definition.
                 self.schemas.table_defs.forget(&table);
                 self.schemas.catalog.source_changed(&table);
@@ -72,7 +73,16 @@ impl DdlPipeline<'_> {
         }
         if is_altered {
             // Plan the DDL as if it were skipped, so that it changes only the tracked definitions.
-            let plan = self.plan(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
+            let event = DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event };
+            let plan = self.plan(&event)?;
+            // The covered ranges of an unfinished table must stay valid too.
+            let mut restarted = self.executor().restarts(&plan, &event, &[]).into_keys();
+            if let Some(table) = restarted.find(|it| self.unfinished.held(it) == HeldRows::Some) {
+                return Err(self
+                    .cursor
+                    .ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql)
+                    .about([table]));
+            }
             table_defs.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
             table_defs.retain(|entry| self.detached.applies(&entry.table, number));
         }

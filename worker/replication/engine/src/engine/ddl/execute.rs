@@ -6,6 +6,7 @@
 
 mod kept_rows;
 mod new_numbers;
+mod restarts;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,7 +29,7 @@ use crate::{
     engine::{
         Command, Config, Counters, Error, EventSpan, RunError,
         read::{Ddl, Part, Work},
-        state::{Cursor, DetachedTables, ForeignKeys, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeys, Schemas, UnfinishedTables},
     },
     table_stream::{ShardDdl, TableState, TableStream, schema_name},
     tables::catalog::is_replicated,
@@ -55,6 +56,7 @@ pub(super) struct DdlExecutor<'a> {
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
+    pub(super) unfinished: &'a mut UnfinishedTables,
     pub(super) counters: &'a mut Counters,
     /// Outgoing requests to the code that drives the engine, such as a warning to log.
     pub(super) questions: &'a mut VecDeque<Command>,
@@ -115,6 +117,11 @@ impl DdlExecutor<'_> {
             // not be removed from the lock before its last rows are written.
             uses.extend(ddl.table_defs.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
         }
+        // A restart marker says what the target holds after the table's earlier changes, even if no statement runs.
+        for entry in ddl.table_defs.iter().filter(|entry| entry.restarts_copy.is_some()) {
+            let exclusive = (self.schemas.resource_of(&entry.table), Access::Exclusive);
+            uses.extend((!uses.contains(&exclusive)).then_some(exclusive));
+        }
         // Add the ordering against suspensions that was collected for this transaction, as by `hold_table` above.
         uses.extend(self.detached.uses());
         Ok(Work::Ddl { ddl: Box::new(ddl), uses })
@@ -132,6 +139,7 @@ impl DdlExecutor<'_> {
         let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
         // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
+        let restarts = self.restarts(plan, event, online.living_on());
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
         self.add_checks(to_check, &mut table_defs);
@@ -139,6 +147,7 @@ impl DdlExecutor<'_> {
             // Record for validation which target tables keep rows that the source removes, as with a filtered TRUNCATE.
             kept_rows::record(self.schemas, plan, online.living_on(), transaction, &mut table_defs);
         }
+        self.add_restarts(restarts, &mut table_defs);
         // Each stream stores only the definitions of its own tables.
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
@@ -185,7 +194,7 @@ impl DdlExecutor<'_> {
             safe: false,
             start: self.cursor.stream.transaction_start().clone(),
             end: self.cursor.stream.event_end().clone(),
-            gtid: self.cursor.stream.change_position().gtid.cloned(),
+            gtid: self.cursor.stream.gtid().cloned(),
             src_ts,
             xa: None,
             archived: None,

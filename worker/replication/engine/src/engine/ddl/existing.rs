@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_ddl::{Piece, StatementKind};
 use dm_fence::{Existence, StreamId};
 use dm_model::TableName;
@@ -112,13 +111,12 @@ impl Existing {
 /// Collects [`Existing`] from what this stream and the others know.
 ///
 /// `cursor` is the reader's position and `schemas` its known tables. `detached` lists the tables that the main stream
-/// does not apply, because they are suspended, catching up or being copied. `overlap` describes the full copy.
+/// does not apply, because they are suspended, catching up or being copied.
 pub(super) struct TableCensus<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
     pub(super) detached: &'a DetachedTables,
     pub(super) schemas: &'a Schemas,
-    pub(super) overlap: &'a OverlapFilter,
 }
 
 impl TableCensus<'_> {
@@ -199,10 +197,10 @@ impl TableCensus<'_> {
         existing
     }
 
-    /// The targets that the full copy has merged, that the shard-DDL lock knows, or whose shards wait for that lock.
+    /// The targets that the shard-DDL lock knows, or whose shards wait for that lock.
     fn recorded_merges(&self) -> impl Iterator<Item = TableName> {
         let at_lock = self.detached.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
-        let known = self.schemas.catalog.known_to_lock().chain(self.overlap.merged());
+        let known = self.schemas.catalog.known_to_lock();
         known.cloned().chain(at_lock.filter_map(|row| self.schemas.target_name(&row.table)))
     }
 }

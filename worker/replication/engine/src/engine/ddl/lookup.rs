@@ -17,7 +17,6 @@ mod sharing;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_ddl::{
     ForeignKeyFate, Piece, StatementKind, Treatment,
     create_table::{CreateTable, Element},
@@ -38,7 +37,10 @@ use dm_schema::{
 };
 use dm_translate::{Product, Translator};
 
-use super::{existing::TableCensus, parse::DdlEvent};
+use super::{
+    existing::TableCensus,
+    parse::{DdlEvent, DdlObjects},
+};
 use crate::{
     engine::{
         Blocked, Config,
@@ -62,11 +64,30 @@ pub(super) struct DdlLookup<'a> {
     pub(super) pending: &'a PendingWork,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) schemas: &'a mut Schemas,
-    /// Determines which changes the full copy already includes.
-    pub(super) overlap: &'a mut OverlapFilter,
 }
 
 impl DdlLookup<'_> {
+    /// Fails if the DDL names or drops a table that lacks deferred indexes. Their names and columns may change, and the
+    /// target's definition is no evidence without them.
+    pub(super) fn wait_for_indexes(&self, named: &DdlObjects) -> Result<(), Blocked> {
+        let deferred = &self.schemas.deferred_indexes;
+        if deferred.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
+            return Ok(());
+        }
+        let dropped = named.schema.as_ref().filter(|(kind, _)| *kind == StatementKind::DropDatabase).map(|(_, it)| it);
+        let known = self.schemas.table_defs.tables().map(|(table, _)| table).filter(|it| Some(&it.schema) == dropped);
+        let tables = named.tables.iter().chain(&named.loose_parents).chain(known);
+        let targets: Vec<TableName> = tables.filter_map(|table| self.schemas.target_name(table)).collect();
+        let schema = dropped.and_then(|schema| self.config.router.route_schema(schema).ok());
+        // Either server may ignore the letter case of names.
+        let is_same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
+        let is_named = |table: &&TableName| {
+            schema.as_ref().is_some_and(|schema| is_same(schema, &table.schema))
+                || targets.iter().any(|it| is_same(&it.table, &table.table) && is_same(&it.schema, &table.schema))
+        };
+        deferred.iter().find(is_named).map_or(Ok(()), |table| Err(Blocked::Indexes(table.clone())))
+    }
+
     /// Succeeds once everything that the planner needs is known. Until then it requests what is missing.
     pub(super) fn complete(&mut self, event: &DdlEvent<'_>) -> Result<(), Blocked> {
         // In order: whether other sources write to the same targets, the source's definitions, and whether the merged
@@ -114,7 +135,7 @@ impl DdlLookup<'_> {
         // Ignore the DROP TABLE piece of a table that is converted to a partition.
         pieces.retain(|piece| statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable);
         let piece = pieces.pop()?;
-        let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
+        let table = piece.target().filter(|table| self.is_replicated(table))?;
         let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let learned = match (&statement.body, &like) {
             // The target table already reflects this statement.
@@ -151,12 +172,8 @@ impl DdlLookup<'_> {
         learned.err()
     }
 
-    /// Whether the table is replicated, and the full copy does not already include this DDL.
-    fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
-        let Ok(Some(target)) = self.schemas.target_of(table) else { return false };
-        self.overlap
-            .enter(&self.cursor.stream.change_position())
-            .is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+    fn is_replicated(&self, table: &TableName) -> bool {
+        self.schemas.target_name(table).is_some()
     }
 
     /// Finds the tables of MariaDB's `ALTER TABLE IF EXISTS` or `RENAME TABLE IF EXISTS` that the target lacks. MySQL
@@ -170,7 +187,7 @@ impl DdlLookup<'_> {
         let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
         for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
             let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
-            if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
+            if may_be_missing && self.is_replicated(&table) && self.table_in_target(&table)?.is_none() {
                 self.schemas.table_defs.found.missing_tables.push(table);
             }
         }
@@ -261,7 +278,7 @@ impl DdlLookup<'_> {
         for (from, to) in pieces.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
             let is_view = match new_names.remove(&from) {
                 Some(is_view) => is_view,
-                None if self.is_known_to_exist(&from) || !self.is_replicated_from_here(&from) => false,
+                None if self.is_known_to_exist(&from) || !self.is_replicated(&from) => false,
                 None => {
                     let answer =
                         self.schemas.answer_from(self.cursor, &from, self.cursor.stream.transaction_location())?;
@@ -290,7 +307,7 @@ impl DdlLookup<'_> {
         let mut new_names = Vec::new();
         for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
             let is_unknown = self.schemas.table_defs.table(&table).is_none() && !new_names.contains(&table);
-            if is_unknown && self.is_replicated_from_here(&table) && self.has_foreign_keys_in_target(&table)? {
+            if is_unknown && self.is_replicated(&table) && self.has_foreign_keys_in_target(&table)? {
                 self.learn_table(&table, piece)?;
             }
             new_names.extend(piece.renamed_to());
@@ -469,13 +486,7 @@ impl DdlLookup<'_> {
     }
 
     fn census(&self) -> TableCensus<'_> {
-        TableCensus {
-            config: self.config,
-            cursor: self.cursor,
-            detached: self.detached,
-            schemas: self.schemas,
-            overlap: self.overlap,
-        }
+        TableCensus { config: self.config, cursor: self.cursor, detached: self.detached, schemas: self.schemas }
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_ddl::Piece;
 use dm_model::TableName;
 use dm_row::literal::Dialect;
@@ -65,15 +64,13 @@ impl OnlineDdl {
 
     /// Rewrites the statement without recording its effect, so the call can be repeated after a wait.
     ///
-    /// `cursor` is the reader's position, `pending` holds the DDLs that the target has not finished, and `overlap`
-    /// determines whether the full copy already includes the statement. `event.instead` is set by `binlog skip` or
-    /// `replace`.
+    /// `cursor` is the reader's position, and `pending` holds the DDLs that the target has not finished.
+    /// `event.instead` is set by `binlog skip` or `replace`.
     pub(super) fn online_change(
         &self,
         cursor: &Cursor,
         pending: &PendingWork,
         schemas: &mut Schemas,
-        overlap: &mut OverlapFilter,
         event: &DdlEvent<'_>,
     ) -> Result<OnlineChange, Interrupt> {
         let Some(patterns) = &self.config.online_ddl else { return Ok(OnlineChange::default()) };
@@ -86,18 +83,12 @@ impl OnlineDdl {
             let rewritten = Rewritten { pieces: own.iter().filter(is_real).cloned().collect(), ..Rewritten::default() };
             return Ok(OnlineChange { own, rewritten });
         }
-        let rank = overlap.enter(&cursor.stream.change_position());
         let mut looked_up = BTreeMap::new();
         // The rewriter names one missing table definition at a time. Look it up and retry until none is missing.
         let mut rewritten = loop {
-            let is_copied_later = |table: &TableName| match (schemas.target_of(table), rank) {
-                (Ok(Some(target)), Ok(rank)) => overlap.holds_all(table, &target, rank),
-                _ => false,
-            };
             let rewriter = Rewriter {
                 patterns,
                 block_allow: &self.config.block_allow,
-                is_copied_later: &is_copied_later,
                 table_defs: &schemas.table_defs,
                 looked_up: &looked_up,
                 undos: &self.undos,

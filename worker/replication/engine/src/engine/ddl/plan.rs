@@ -3,8 +3,7 @@
 //! Planning has no side effects: pieces that depend on an earlier piece are evaluated on a copy of the table
 //! definitions.
 //!
-//! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or `replace`. `overlap`
-//! determines whether the full copy already includes the DDL.
+//! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or `replace`.
 
 mod dropped_schema;
 mod merged;
@@ -16,15 +15,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-use dm_copy_plan::{
-    overlap_filter::OverlapFilter,
-    timeline::{ChangePosition, Rank, Unordered},
-};
-use dm_ddl::{
-    ForeignKeyFate, Piece, StatementKind, Treatment, as_given,
-    statement::{Body, TableRole},
-    table::Table,
-};
+use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
 use dm_model::TableName;
 use dm_schema::{changed_tables::changed_tables, table_defs::Trial, views::Views};
 
@@ -36,6 +27,7 @@ use super::{
 use crate::{
     engine::{Config, Error, read::Part},
     statement_format::Refusal,
+    stream::Stream,
     tables::{catalog::Catalog, sharing::Sharing},
 };
 
@@ -81,10 +73,8 @@ pub(super) struct DdlPlanner<'a> {
     /// Which tables of this source feed the affected target tables.
     pub(super) existing: &'a Existing,
     pub(super) views: &'a Views,
-    pub(super) overlap: &'a OverlapFilter,
-    /// The position of the DDL among the snapshot positions of the copy.
-    pub(super) rank: Result<Rank, Unordered>,
-    pub(super) position: ChangePosition<'a>,
+    /// The position of the DDL.
+    pub(super) stream: &'a Stream,
     /// The source's table definitions as of the DDL.
     pub(super) table_defs: Trial<'a>,
 }
@@ -168,10 +158,7 @@ impl DdlPlanner<'_> {
             // Remove the DROP CONSTRAINT clauses that MariaDB ignored. `None` means that nothing is left of the piece.
             let ignored = &self.table_defs.found().ignored_drops;
             let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
-            if event.instead.is_none() {
-                self.check_exchange(&piece)?;
-            }
-            if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
+            if self.was_executed_by_dm(&piece) {
                 continue;
             }
             // The target may have different defaults, so spell out the source's implicit charset and collation.
@@ -236,7 +223,7 @@ impl DdlPlanner<'_> {
     /// Whether the original DM, from which this task was taken over, has already executed the piece.
     pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
-        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.position.end, self.position.gtid))
+        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.stream.event_end(), self.stream.gtid()))
     }
 
     /// Whether the original DM may have executed the statement, and the user has not accepted that it runs twice.
@@ -244,39 +231,6 @@ impl DdlPlanner<'_> {
         self.config
             .replay
             .as_ref()
-            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.position.end, self.position.gtid))
-    }
-
-    /// Whether the full copy already includes the piece, because it read a table after the piece changed or created it.
-    /// Tables that the piece only references are ignored.
-    pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
-        for table in changed_tables(piece) {
-            if self.is_copied_later(table)? == Some(true) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Fails if the full copy read one table before an EXCHANGE PARTITION and the other after it. Some rows were then
-    /// copied twice and others never, which neither executing nor skipping the statement can fix.
-    fn check_exchange(&self, piece: &Piece) -> Result<(), Error> {
-        let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, name)| name);
-        let Some((own, partner)) = piece.target().zip(partner) else { return Ok(()) };
-        match (self.is_copied_later(own.clone())?, self.is_copied_later(partner.clone())?) {
-            (Some(true), Some(false)) => Err(Error::HalfCopied { table: partner, later: own }),
-            (Some(false), Some(true)) => Err(Error::HalfCopied { table: own, later: partner }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the full copy read the table after the DDL. `None` if nothing was copied, or it is not replicated.
-    fn is_copied_later(&self, table: TableName) -> Result<Option<bool>, Error> {
-        if self.overlap.is_empty() {
-            return Ok(None);
-        }
-        let Some(target) = self.target_of(&table)? else { return Ok(None) };
-        let is_held = self.rank.map_err(Into::into).and_then(|rank| self.overlap.holds_ddl(&table, &target, rank));
-        is_held.map(Some).map_err(|source| Error::OverlapFilter { table, source })
+            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.stream.event_end(), self.stream.gtid()))
     }
 }

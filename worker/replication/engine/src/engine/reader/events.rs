@@ -6,7 +6,7 @@
 //! target.
 
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
-use dm_model::{UnixMillis, gtid::Gtid};
+use dm_model::{GtidSet, UnixMillis, gtid::Gtid};
 
 use super::{Reader, Turn, backlog::Raw};
 use crate::{
@@ -69,7 +69,7 @@ impl Reader {
             Body::Rotate(_) => false,
             // This is the last event of a fresh MySQL binlog file. Without GTIDs, only the position shows that
             // everything was read.
-            Body::PreviousGtids(_) => self.cursor.stream.read().gtid.is_none(),
+            Body::PreviousGtids(_) => self.cursor.stream.read().gtid.as_ref().is_none_or(GtidSet::is_empty),
             _ => event.moves_position(),
         };
         // A commit with neither an offset nor a GTID leaves no location to resume from.

@@ -3,7 +3,7 @@
 //! An event passes these steps, and any of them may drop it or make it wait:
 //!
 //! 1. Does this stream apply the table, and do the block-allow list and the event filter keep the event?
-//! 2. `admit`: does the target have the rows already, from an earlier run, the original DM or the full copy?
+//! 2. `admit`: does the target have the rows already, or will the copy write them?
 //! 3. `plan_rows`: look up the column mapping, the expression filter and the foreign keys.
 //!
 //! Then each row is decoded, filtered (`select`) and added to the transaction (`collect`). Nothing waits after the
@@ -15,13 +15,15 @@ mod mapper;
 use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
-use dm_copy_plan::{overlap_filter::OverlapFilter, timeline::Rank};
+use dm_copy_plan::coverage::{Locator, Placement};
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
+    cascade::HeldRows,
     change::Children,
     expression_filter::{RowFilter, RowFilters},
+    undecided::Undecided,
 };
 use dm_rules::{EventName, event_filter::FilterDecision};
 
@@ -35,7 +37,7 @@ use crate::{
         Blocked, Config, Counters, Error, RunError,
         ddl::OnlineDdl,
         interrupt::Interrupt,
-        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer},
+        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer, UnfinishedTables},
     },
     tables::catalog::{Route, Routed},
     transaction::postponed_row::PostponedRow,
@@ -54,7 +56,7 @@ struct RowsEvent<'a> {
 enum Admission {
     /// They were read or committed before, or belong to another stream.
     Done,
-    /// The original DM or the full copy has written them.
+    /// The original DM has written them, or the table's copy has not begun.
     Filtered,
     Apply(Admitted),
 }
@@ -62,8 +64,7 @@ enum Admission {
 /// An event whose rows must be decoded and filtered individually.
 #[derive(Clone, Copy)]
 struct Admitted {
-    /// The event's binlog position relative to the snapshots from which the full copy read the tables.
-    position: Rank,
+    held: HeldRows,
     /// The original DM may have written the rows, so they need safe mode.
     is_replayed: bool,
     /// The rows may cascade to other tables.
@@ -77,6 +78,8 @@ struct RowsPlan {
     way: RowConversion,
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
+    /// Set if the target holds only some ranges of the table.
+    locator: Option<Arc<Locator>>,
 }
 
 impl RowsPlan {
@@ -85,6 +88,24 @@ impl RowsPlan {
         self.way.can_do_without(column)
             && !self.parent.as_ref().is_some_and(|parent| parent.is_referred(column))
             && !self.filter.as_ref().is_some_and(|filter| filter.reads(kind, column))
+            && !self.locator.as_ref().is_some_and(|locator| locator.reads(column))
+    }
+
+    /// Whether the keys of the old and the new image are covered. A missing image is not.
+    fn place(
+        &self,
+        old: Option<&[Value<'_>]>,
+        new: Option<&[Value<'_>]>,
+    ) -> Result<[Placement; 2], dm_row::literal::Error> {
+        let place = |row: Option<&[Value<'_>]>| match (row, &self.locator) {
+            (Some(row), Some(locator)) => locator.place(row),
+            (Some(_), None) if self.admitted.held == HeldRows::All => Ok(Placement::Inside),
+            _ => Ok(Placement::Outside),
+        };
+        let of_old = place(old)?;
+        let is_same = matches!((&self.locator, old, new), (Some(it), Some(old), Some(new)) if it.is_same_key(old, new));
+        let of_new = if is_same { of_old.clone() } else { place(new)? };
+        Ok([of_old, of_new])
     }
 }
 
@@ -94,6 +115,7 @@ struct SelectedRow<'a> {
     new: Option<&'a [Value<'a>]>,
     /// The foreign-key actions on child rows, such as `ON DELETE CASCADE`, which the binlog omits.
     children: Option<Box<Children>>,
+    undecided: Option<Box<Undecided>>,
     /// The change may already be in the target, so it is written idempotently (safe mode).
     safe: bool,
 }
@@ -111,8 +133,7 @@ pub(super) struct RowsHandler<'a> {
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
     pub(super) sequencer: &'a mut Sequencer,
-    /// Drops the changes that the full copy already includes, by the binlog positions of its snapshots.
-    pub(super) overlap: &'a mut OverlapFilter,
+    pub(super) unfinished: &'a mut UnfinishedTables,
     pub(super) counters: &'a mut Counters,
 }
 
@@ -129,7 +150,11 @@ impl RowsHandler<'_> {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
                 // After a source failover, sequence number and GTID must agree on whether this change is committed.
                 self.detached.check_table_order(self.cursor, &source)?;
-                self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
+                self.table_rows(rows, &table, &source, src_ts).map_err(|error| match &error {
+                    // The error of a cascade names the child.
+                    Interrupt::Fail(failed) if !failed.tables.is_empty() => error,
+                    Interrupt::Fail(_) | Interrupt::Wait(_) => error.about([source]),
+                })?
             }
             // The map of an ignored table could not be read.
             Err(_) if self.table_maps.has_unreadable_map() => self.count_one(rows.data_bytes() as u64, src_ts)?,
@@ -219,15 +244,12 @@ impl RowsHandler<'_> {
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
-        let position = self.overlap.enter(&self.cursor.stream.change_position()).map_err(|cause| {
-            self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source: cause.into() })
-        })?;
-        let is_parent = self.is_parent(rows, routed, position)?;
-        // The full copy read the whole table after this change. A parent row is still needed for its cascades.
-        if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, position) {
+        let (held, is_parent) = (self.unfinished.held(&routed.source), self.is_parent(rows, routed)?);
+        // The copy reads the whole table later. A parent row is still needed for its cascades.
+        if held == HeldRows::None && !is_parent {
             return Ok(Admission::Filtered);
         }
-        Ok(Admission::Apply(Admitted { position, is_replayed, is_parent }))
+        Ok(Admission::Apply(Admitted { held, is_replayed, is_parent }))
     }
 
     fn plan_rows(&mut self, event: RowsEvent<'_>, admitted: Admitted) -> Result<RowsPlan, Interrupt> {
@@ -237,8 +259,9 @@ impl RowsHandler<'_> {
             return Err(self.cursor.error(&Error::KeylessReplay { table: routed.target.clone() }).into());
         }
         let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
-        let parent = admitted.is_parent.then(|| self.cascades().parent(routed, admitted.position)).transpose()?;
-        Ok(RowsPlan { admitted, way, filter, parent })
+        let parent = admitted.is_parent.then(|| self.cascades().parent(routed)).transpose()?;
+        let locator = self.unfinished.locator(&routed.source, &self.schemas.table_defs);
+        Ok(RowsPlan { admitted, way, filter, parent, locator: locator.map_err(|error| self.cursor.error(&error))? })
     }
 
     fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
@@ -272,7 +295,7 @@ impl RowsHandler<'_> {
         Ok(())
     }
 
-    /// Applies the expression filter and the overlap filter to a row, and adds its cascades. `None`: nothing is left.
+    /// Applies the expression filter and the covered ranges to a row, and adds its cascades. `None`: nothing is left.
     fn select<'r>(
         &mut self,
         RowsEvent { rows, routed, .. }: RowsEvent<'_>,
@@ -288,32 +311,37 @@ impl RowsHandler<'_> {
         }
         let old = (rows.kind != RowsKind::Insert).then_some(before);
         let new = (rows.kind != RowsKind::Delete).then_some(after);
-        let applies = self
-            .overlap
-            .applies(&routed.source, &routed.target, plan.admitted.position, old, new)
-            .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
+        let placements = plan.place(old, new).map_err(|cause| {
+            self.cursor.error(&Error::NoTableDef { table: routed.source.clone(), why: cause.to_string() })
+        })?;
         // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,
         };
-        // The old and the new row may lie in ranges that were copied at different times. If the copy already includes
-        // one half of an UPDATE, only its DELETE or INSERT half remains.
-        let (kept_old, kept_new, safe) = match applies {
-            None => (old, new, false),
-            Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
-        };
-        let safe = safe || plan.admitted.is_replayed;
+        // An UPDATE that moves a row out of the covered ranges becomes a DELETE. One that moves it in becomes an INSERT
+        // whatever the filters say of inserts, because it stands in for the copy, which will not read that row.
+        let [(has_old, if_old), (has_new, if_new)] = placements.map(|placement| match placement {
+            Placement::Inside => (true, None),
+            Placement::Outside => (false, None),
+            Placement::InsideIf(condition) => (true, Some(condition)),
+        });
+        let (kept_old, kept_new) = (old.filter(|_| has_old), new.filter(|_| has_new));
+        let undecided =
+            (if_old.is_some() || if_new.is_some()).then(|| Box::new(Undecided { old: if_old, new: if_new }));
+        let safe = plan.admitted.is_replayed;
         // With `only`, the cascade runs but the parent row itself is not written.
         let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
         match (kept_old, kept_new) {
-            // The full copy has the change of the row itself, but its children may have been copied earlier.
-            (None, None) => return Ok(children(true).map(|it| SelectedRow { old, new, children: Some(it), safe })),
+            // The target lacks the row itself, but may hold its children.
+            (None, None) => {
+                return Ok(children(true).map(|it| SelectedRow { old, new, children: Some(it), undecided, safe }));
+            }
             (Some(_), Some(_)) => self.counters.n_updates += 1,
             (Some(_), None) => self.counters.n_deletes += 1,
             (None, _) => self.counters.n_inserts += 1,
         }
-        Ok(Some(SelectedRow { old: kept_old, new: kept_new, children: children(false), safe }))
+        Ok(Some(SelectedRow { old: kept_old, new: kept_new, children: children(false), undecided, safe }))
     }
 
     /// Adds a row to the transaction. `row_at`: how many bytes of the event remain before and after the row.
@@ -321,7 +349,7 @@ impl RowsHandler<'_> {
         &mut self,
         RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
         way: &RowConversion,
-        SelectedRow { old, new, children, safe }: SelectedRow<'_>,
+        SelectedRow { old, new, children, undecided, safe }: SelectedRow<'_>,
         row_at: (usize, usize),
     ) -> Result<(), RunError> {
         match way {
@@ -329,7 +357,7 @@ impl RowsHandler<'_> {
                 let change = mapping.change(old, new);
                 let change =
                     change.map_err(|source| self.cursor.error(&Error::Map { table: routed.source.clone(), source }))?;
-                self.cursor.intake.push(change.with_children(children), routed.uses, safe);
+                self.cursor.intake.push(change.with_children(children).with_conditions(undecided), routed.uses, safe);
             }
             RowConversion::Later(table_def) => {
                 // Keep the raw row until the DDL is over. `postpone` sets `at`, its index among the changes.
@@ -342,6 +370,7 @@ impl RowsHandler<'_> {
                     takes_old: old.is_some(),
                     takes_new: new.is_some(),
                     children,
+                    undecided,
                 };
                 self.cursor.intake.postpone(row, routed.uses, safe);
             }
@@ -403,13 +432,13 @@ impl RowsHandler<'_> {
     }
 
     /// Whether these row changes may cascade through foreign keys.
-    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, position: Rank) -> Result<bool, Interrupt> {
+    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed) -> Result<bool, Interrupt> {
         let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
         if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
             return Ok(false);
         }
         self.foreign_key_resolver().refresh_cascades()?;
-        Ok(self.cascades().may_cascade(routed, position))
+        Ok(self.cascades().may_cascade(routed))
     }
 
     fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
@@ -428,7 +457,7 @@ impl RowsHandler<'_> {
             config: self.config,
             detached: self.detached,
             foreign_keys: self.foreign_keys,
-            overlap: self.overlap,
+            unfinished: self.unfinished,
             cursor: self.cursor,
             schemas: self.schemas,
         }

@@ -14,7 +14,6 @@ use std::{
 };
 
 use dm_binlog::{EventType, Header, Rows, TableMap};
-use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, UnixMillis};
 
@@ -90,7 +89,6 @@ pub(super) struct XaHandler<'a> {
     pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) sequencer: &'a mut Sequencer,
-    pub(super) overlap: &'a mut OverlapFilter,
     pub(super) questions: &'a mut VecDeque<Command>,
 }
 
@@ -232,13 +230,6 @@ impl XaHandler<'_> {
 
     /// Commits an XA transaction whose rows were not stored, by searching the binlog for its PREPARE.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
-        let position = self.overlap.enter(&self.cursor.stream.change_position());
-        // No search is needed if the full copy read every table after this COMMIT.
-        if self.sequencer.prepared().get(&xid).is_none()
-            && position.is_ok_and(|position| self.overlap.holds_everything(position))
-        {
-            return self.skip(header);
-        }
         if let Some(events) = self.xa.found.get(&xid).map(Arc::clone) {
             self.xa.lookup = Search::None;
             return Ok(self.commit_events(xid, &events, header));

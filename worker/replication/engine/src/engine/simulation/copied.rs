@@ -1,250 +1,163 @@
-//! Rule 11: a snapshot whose chunks were read at different positions, and the stream that completes it.
+//! Rule 11: the tables are copied in rounds, with replication between them (ADR 84).
 //!
-//! The copy is written as the snapshot does it: with REPLACE where chunks of different snapshot positions may contain
-//! each other's values, with INSERT elsewhere. Before the newest position the target equals no state of the source; at
-//! the end it must equal the source. Some copies were read from a server that is gone, and whose replica is the source
-//! now.
-
-use std::collections::BTreeSet;
+//! Whenever the stream stops at a read view, the target must hold exactly the source's rows in the covered ranges. Some
+//! views are on another server, so only their GTIDs count.
 
 use dm_copy_plan::{
+    Chunk,
     bound::Bound,
-    snapshot_positions::{self, PartiallyCopied},
-    timeline::{Rank, SnapshotPosition, Timeline},
+    coverage::{Coverage, Unfinished},
+    position::SnapshotPosition,
 };
-use dm_ddl::table::Table;
-use dm_model::{BinlogPosition, Location, TableName};
+use dm_fence::Restart;
+use dm_model::{BinlogPosition, Location};
+use dm_row::change::LiteralRow;
 use fastrand::Rng;
 
 use super::{
     Plan, SEEDS,
-    history::{History, SourceTable, Step},
+    history::{History, SourceTable},
     mutants::Broken,
     run,
-    schema::Datum,
+    schema::{Datum, Kind},
     shrink,
     target::Target,
 };
-use crate::engine::testbed::{FILE, Shape, table_def};
+use crate::engine::testbed::FILE;
 
-/// One chunk: keys up to `upper`, read when the binlog ended at `position`.
-#[derive(Debug, Clone)]
-struct Chunk {
-    upper: Option<Datum>,
-    position: u64,
-    rows: Vec<Vec<Datum>>,
+/// A chunk, and the round that copies it.
+struct Planned {
+    lower: Option<Vec<Datum>>,
+    upper: Option<Vec<Datum>>,
+    round: usize,
 }
 
 /// The copies of all tables.
 pub(super) struct SimulatedCopy {
     /// By source table.
-    chunks: Vec<Vec<Chunk>>,
+    chunks: Vec<Vec<Planned>>,
+    /// For each round, an index into [`History::ends`].
+    views: Vec<usize>,
+    n_done: usize,
+    broken: Option<Broken>,
 }
 
 impl Plan {
-    /// A plan whose tables are copied first. It has no DDL, and no shards with rows that may lack a key, which the
-    /// snapshot refuses.
     pub(super) fn copied(seed: u64) -> Self {
-        let mut plan = Self::random(seed);
-        plan.tables.retain(|source| {
-            let keys = &source.table.keys;
-            source.name == source.target || keys.is_empty() || keys.iter().any(|key| key.primary)
-        });
-        if plan.tables.is_empty() {
-            let target = TableName::new("s", "t9");
-            let table = super::schema::Table::random(&mut Rng::with_seed(!seed));
-            plan.tables.push(SourceTable { name: target.clone(), target, table });
-        }
-        plan.steps.retain(|step| matches!(step, Step::Transaction(_) | Step::Other));
-        plan.n_wrapped_tables();
-        plan.shape = match seed % 6 {
-            0 => Shape::MariaDb,
-            3 => Shape::MySqlGtid,
-            _ => Shape::MySqlPlain,
-        };
-        plan.copied = true;
-        plan
+        Self { copied: true, ..Self::random(seed) }
     }
+}
+
+/// A row's primary key in a form that sorts as in the server. Empty if the table has none.
+fn key_of(source: &SourceTable, row: &[Datum]) -> Vec<Datum> {
+    let parts = source.table.keys.iter().filter(|key| key.primary).flat_map(|key| &key.parts);
+    parts.filter_map(|(at, _)| source.table.columns[*at].kind.compared(&row[*at], None)).collect()
 }
 
 impl SimulatedCopy {
-    /// Reads each table at one position or at several.
     pub(super) fn of(plan: &Plan, history: &History, rng: &mut Rng, broken: Option<Broken>) -> Self {
-        let at = |rng: &mut Rng| rng.usize(..history.ends.len());
-        let chunks = plan.tables.iter().enumerate().map(|(table, source)| {
-            let key = source.table.keys.first().filter(|key| key.primary);
-            let mut uppers: Vec<Option<Datum>> = vec![None];
-            if let Some(key) = key {
-                let kind = source.table.columns[key.parts[0].0].kind;
-                let mut bounds: Vec<Datum> = (0..rng.usize(..3))
-                    .filter_map(|_| kind.compared(&kind.value(rng.u8(..), plan.n_values), None))
-                    .collect();
-                bounds.sort();
-                bounds.dedup();
-                uppers = bounds.into_iter().map(Some).chain([None]).collect();
+        let mut views: Vec<usize> = (0..rng.usize(1..=4)).map(|_| rng.usize(..history.ends.len())).collect();
+        views.sort_unstable();
+        let chunks = plan.tables.iter().map(|source| {
+            let bound = |_| {
+                let row = source.table.columns.iter().map(|column| column.kind.value(rng.u8(..), plan.n_values));
+                key_of(source, &row.collect::<Vec<_>>())
+            };
+            let bounds: std::collections::BTreeSet<_> = (0..3).map(bound).filter(|key| !key.is_empty()).collect();
+            let bounds = || bounds.iter().cloned().map(Some);
+            let ranges = [None].into_iter().chain(bounds()).zip(bounds().chain([None]));
+            ranges.map(|(lower, upper)| Planned { lower, upper, round: rng.usize(..views.len()) }).collect()
+        });
+        Self { chunks: chunks.collect(), views, n_done: 0, broken }
+    }
+
+    /// The position of the next round.
+    pub(super) fn view(&self, history: &History) -> Option<SnapshotPosition> {
+        let end = history.ends[*self.views.get(self.n_done)?].0;
+        let gtids = history.binlog.gtids(end);
+        let is_elsewhere = self.n_done % 2 == 1 && gtids.as_ref().is_some_and(|set| !set.is_empty());
+        let (server, offset) = if is_elsewhere { ("other", 5) } else { ("source", end) };
+        Some(SnapshotPosition {
+            server: server.into(),
+            location: Location::new(BinlogPosition::new(FILE, offset), gtids),
+        })
+    }
+
+    pub(super) fn unfinished(&self, plan: &Plan, target: &Target) -> Unfinished {
+        let n_done = self.n_done + usize::from(self.broken == Some(Broken::CoversBeforeCopy));
+        let bound = |key: &Vec<Datum>| {
+            let mut literals = LiteralRow::default();
+            key.iter().for_each(|value| literals.push_literal(value.literal().as_bytes()));
+            Bound { literals }
+        };
+        let range = |it: &Planned| Chunk { lower: it.lower.as_ref().map(bound), upper: it.upper.as_ref().map(bound) };
+        let coverage = |(source, chunks): (&SourceTable, &Vec<Planned>)| {
+            let ranges: Vec<Chunk> = chunks.iter().filter(|chunk| chunk.round < n_done).map(range).collect();
+            let coverage = match self.marker(target, source) {
+                Some(restart) => Coverage::Restart(restart),
+                None if ranges.len() == chunks.len() => return None,
+                None if ranges.is_empty() => Coverage::Restart(Restart::Empty),
+                None => Coverage::Ranges(ranges),
+            };
+            Some((source.name.clone(), coverage))
+        };
+        plan.tables.iter().zip(&self.chunks).filter_map(coverage).collect()
+    }
+
+    fn marker(&self, target: &Target, source: &SourceTable) -> Option<Restart> {
+        target.restarts.get(&source.name).copied().filter(|_| self.broken != Some(Broken::RestartForgotten))
+    }
+
+    /// Copies the chunks of the next round, and compares all covered rows with the source.
+    pub(super) fn round(&mut self, plan: &Plan, history: &History, target: &mut Target) -> Result<(), String> {
+        let view = self.views[self.n_done].saturating_sub(usize::from(self.broken == Some(Broken::StreamPassesView)));
+        let mut covered = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for ((source, chunks), rows) in plan.tables.iter().zip(&self.chunks).zip(&history.ends[view].1) {
+            let marker = self.marker(target, source);
+            if marker == Some(Restart::Stale) {
+                target.empty(&source.target);
             }
-            let mut lower: Option<Datum> = None;
-            let mut chunks = Vec::new();
-            for upper in uppers {
-                let read = at(rng);
-                let (position, rows) = &history.ends[read];
-                let first = key.map(|key| key.parts[0].0);
-                let compared =
-                    |row: &Vec<Datum>| first.and_then(|at| source.table.columns[at].kind.compared(&row[at], None));
-                let is_in = |row: &&Vec<Datum>| {
-                    let value = compared(row);
-                    (lower.is_none() || value > lower) && (upper.is_none() || value <= upper)
-                };
-                let mut rows: Vec<Vec<Datum>> = rows[table].iter().filter(is_in).cloned().collect();
-                let mut position = *position;
-                if broken == Some(Broken::ChunkNotSplit) {
-                    // Its first half was read before it was resumed, but the whole chunk counts as read afterwards.
-                    let later = (read + 3).min(history.ends.len() - 1);
-                    let half = rows.len() / 2;
-                    let seen: Vec<Vec<Datum>> = rows.drain(..half).collect();
-                    let (end, now) = &history.ends[later];
-                    rows = now[table]
-                        .iter()
-                        .filter(is_in)
-                        .filter(|row| !seen.iter().any(|old| source.table.collide(old, row)))
-                        .cloned()
-                        .collect();
-                    rows.extend(seen);
-                    position = *end;
+            let covered = covered.entry(&source.target).or_default();
+            for row in rows {
+                let key = Some(key_of(source, row));
+                let round = chunks.iter().rfind(|chunk| chunk.lower < key).expect("the first has no bound").round;
+                if round == self.n_done || (round < self.n_done && marker.is_some()) {
+                    target.insert_row(&source.target, row)?;
                 }
-                lower = upper.clone();
-                chunks.push(Chunk { upper, position, rows });
-            }
-            chunks
-        });
-        let mut copied = Self { chunks: chunks.collect() };
-        copied.leave_out_uncopied(plan, history);
-        copied
-    }
-
-    /// In some plans, a shard that was empty when the others were read, and when the stream begins, was created after
-    /// planning.
-    fn leave_out_uncopied(&mut self, plan: &Plan, history: &History) {
-        let is_uncopied = |table: &usize| {
-            let others = || (0..plan.tables.len()).filter(|other| other != table);
-            let is_shard = |other: &usize| plan.tables[*other].target == plan.tables[*table].target;
-            let positions = |of: &mut dyn Iterator<Item = usize>| -> Vec<u64> {
-                of.flat_map(|other| &self.chunks[other]).map(|chunk| chunk.position).collect()
-            };
-            let of_shards = positions(&mut others().filter(is_shard));
-            let (Some(begin), Some(oldest)) = (positions(&mut others()).into_iter().min(), of_shards.iter().min())
-            else {
-                return false;
-            };
-            let is_empty_at = |at: u64| history.ends.iter().any(|(end, rows)| *end == at && rows[*table].is_empty());
-            let n_shards = others().filter(is_shard).count();
-            // The chunks of a single table might be distinguishable, and its rows would be refused.
-            let is_refused = n_shards == 1 && of_shards.iter().any(|position| position != oldest);
-            n_shards > 0 && !is_refused && is_empty_at(begin) && is_empty_at(*oldest)
-        };
-        if plan.n_values.is_multiple_of(2)
-            && let Some(table) = (0..plan.tables.len()).rev().find(is_uncopied)
-        {
-            self.chunks[table].clear();
-        }
-    }
-
-    /// Writes the chunks in any order.
-    pub(super) fn write(&self, plan: &Plan, target: &mut Target, rng: &mut Rng) -> Result<(), String> {
-        let mut all: Vec<(usize, &Chunk)> = self
-            .chunks
-            .iter()
-            .enumerate()
-            .flat_map(|(table, chunks)| chunks.iter().map(move |chunk| (table, chunk)))
-            .collect();
-        while !all.is_empty() {
-            let (table, chunk) = all.remove(rng.usize(..all.len()));
-            let source = &plan.tables[table];
-            let is_later = |shard: usize| self.chunks[shard].iter().any(|other| other.position != chunk.position);
-            let is_shard = |shard: &usize| plan.tables[*shard].target == source.target;
-            let shards: Vec<usize> = (0..plan.tables.len()).filter(is_shard).collect();
-            let of_shards = shards.len() > 1 && shards.into_iter().any(is_later);
-            let begun = PartiallyCopied { own: is_later(table), of_shards };
-            let (here, there) = self.table_defs(plan, source);
-            let replaces = snapshot_positions::must_replace(&here, &there, begun);
-            target.insert_rows(&source.target, &source.table, &chunk.rows, replaces)?;
-        }
-        Ok(())
-    }
-
-    /// Of the source and of the target.
-    fn table_defs(&self, plan: &Plan, source: &SourceTable) -> (Table, Table) {
-        let n_keys = if plan.fewer_keys { 1 } else { usize::MAX };
-        let there = table_def(&source.table.create(&source.target.table, n_keys));
-        (table_def(&source.table.create(&source.name.table, usize::MAX)), there)
-    }
-
-    /// Where the stream begins.
-    pub(super) fn start(&self, broken: Option<Broken>) -> BinlogPosition {
-        let positions = || self.chunks.iter().flatten().map(|chunk| chunk.position);
-        let at = if broken == Some(Broken::StartsAtNewest) { positions().max() } else { positions().min() };
-        BinlogPosition::new(FILE, at.unwrap_or(4))
-    }
-
-    pub(super) fn filters(
-        &self,
-        plan: &Plan,
-        history: &History,
-        broken: Option<Broken>,
-    ) -> dm_copy_plan::overlap_filter::Copied {
-        let bound = |value: &Datum| match value {
-            Datum::Int(number) => Bound::of_integer(i128::from(*number)),
-            // Never evaluated: only the server knows the order of texts.
-            Datum::Text(_) | Datum::Null => Bound::of_integer(0),
-        };
-        let by_chunk = broken == Some(Broken::CoupledByChunk);
-        let n_keys = if by_chunk { 1 } else { usize::MAX };
-        let table_defs: Vec<Table> =
-            plan.tables.iter().map(|source| table_def(&source.table.create(&source.name.table, n_keys))).collect();
-        let mut groups: Vec<Vec<usize>> = Vec::new();
-        for (table, source) in plan.tables.iter().enumerate() {
-            let is_apart = broken == Some(Broken::ShardsApart);
-            match groups.iter_mut().find(|group| !is_apart && plan.tables[group[0]].target == source.target) {
-                Some(group) => group.push(table),
-                None => groups.push(vec![table]),
+                covered.extend((round <= self.n_done).then(|| row.clone()));
             }
         }
-        let ends: BTreeSet<u64> = self.chunks.iter().flatten().map(|chunk| chunk.position).collect();
-        let mut filters = Vec::new();
-        for group in groups {
-            let first = &plan.tables[group[0]];
-            let n_keys = if by_chunk || plan.fewer_keys { 1 } else { usize::MAX };
-            let there = table_def(&first.table.create(&first.target.table, n_keys));
-            let copied = group.iter().map(|table| {
-                let at = |chunk: &Chunk| Rank(ends.iter().take_while(|end| **end < chunk.position).count());
-                let chunks = self.chunks[*table].iter().map(|chunk| (chunk.upper.as_ref().map(bound), at(chunk)));
-                snapshot_positions::CopiedChunks { table_def: &table_defs[*table], chunks: chunks.collect() }
-            });
-            let found = snapshot_positions::filters(&there, false, copied.collect()).expect("a key for what is mixed");
-            let names = group.iter().map(|table| plan.tables[*table].name.clone());
-            filters.extend(names.zip(found).filter_map(|(name, test)| Some((name, test?))));
-        }
-        let snapshot_positions = ends.into_iter().map(|end| match history.binlog.gtids(end) {
-            None => SnapshotPosition {
-                server: "source".into(),
-                location: Location::new(BinlogPosition::new(FILE, end), None),
-            },
-            // Its positions are all lower, or all higher, than those of its replica.
-            Some(set) => {
-                let file = if plan.n_values.is_multiple_of(2) { "gone.000000" } else { "gone.000002" };
-                let position = BinlogPosition::new(file, end);
-                SnapshotPosition { server: "gone".into(), location: Location::new(position, Some(set)) }
-            }
-        });
-        dm_copy_plan::overlap_filter::Copied {
-            timeline: Timeline::new(snapshot_positions).expect("one server"),
-            filters,
-        }
+        target.restarts.clear();
+        self.n_done += 1;
+        covered.into_iter().try_for_each(|(table, rows)| target.check_rows(table, rows))
     }
 }
 
+/// What the source returns for one of [`dm_row::undecided::queries`].
+pub(super) fn answer(sql: &[u8]) -> Vec<u8> {
+    let mut sql = String::from_utf8_lossy(sql).replace("CONVERT(_utf8mb4 x'", "").replace("' USING utf8mb4)", "");
+    // Replace the innermost parentheses with their value, until those of CONCAT are gone.
+    while let Some(close) = sql.find(')') {
+        let open = sql[..close].rfind('(').expect("balanced parentheses");
+        let digits: String = sql[open + 1..close].split(',').map(|it| if holds(it) { '1' } else { '0' }).collect();
+        sql.replace_range(open..=close, &digits);
+    }
+    sql.strip_prefix("SELECT CONCAT").expect("a query for digits").into()
+}
+
+fn holds(condition: &str) -> bool {
+    let Some((hex, rest)) = condition.split_once(" COLLATE ") else {
+        return condition.split(" OR ").any(|all| all.split(" AND ").all(|it| ["1", "NOT 0"].contains(&it)));
+    };
+    let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    let kind = if rest.starts_with("utf8mb4_bin") { Kind::Exact } else { Kind::Folded };
+    let texts = [String::from_utf8(bytes).unwrap(), rest.split('\'').nth(1).unwrap().to_owned()];
+    let [key, bound] = texts.map(|text| kind.compared(&Datum::Text(text), None));
+    (rest.contains('>') && key > bound) || (rest.contains('=') && key == bound)
+}
+
 #[test]
-fn a_copy_of_many_snapshot_positions_becomes_the_source() {
+fn a_copy_in_rounds_becomes_the_source() {
     for seed in 0..u64::from(SEEDS) {
         let plan = Plan::copied(seed);
         if let Err(what) = run(&plan, seed, None) {

@@ -84,7 +84,7 @@ pub(super) struct Plan {
     pub(super) fewer_keys: bool,
     pub(super) n_values: u8,
     pub(super) mode: WriteMode,
-    /// The tables are copied first.
+    /// The tables are copied in rounds.
     pub(super) copied: bool,
     /// The target is TiDB, where inserts and DDLs may pass each other.
     pub(super) is_tidb: bool,
@@ -124,23 +124,6 @@ impl Plan {
             tables,
             copied: false,
             is_tidb: seed % 3 == 2,
-        }
-    }
-
-    /// Changes the numbers of tables that do not exist any more to valid ones.
-    pub(super) fn n_wrapped_tables(&mut self) {
-        let n_tables = self.tables.len();
-        for step in &mut self.steps {
-            let Step::Transaction(ops) = step else { continue };
-            for op in ops {
-                let (Op::Insert { table, .. }
-                | Op::Update { table, .. }
-                | Op::Delete { table, .. }
-                | Op::Swap { table, .. }
-                | Op::Chain { table, .. }
-                | Op::Move { table, .. }) = op;
-                *table %= n_tables;
-            }
         }
     }
 
@@ -245,7 +228,9 @@ impl History {
             Step::AddColumn(table) | Step::Truncate(table) if plan.is_merged(*table) => {}
             Step::AddColumn(table) => {
                 let (source, name) = (&plan.tables[*table], format!("extra{}", self.added[*table].len()));
-                self.binlog.statement("s", &format!("ALTER TABLE {} ADD COLUMN {name} INT", source.name.table));
+                // ALTER IGNORE restarts an unfinished copy.
+                let alter = if plan.copied && self.ends.len().is_multiple_of(2) { "ALTER IGNORE" } else { "ALTER" };
+                self.binlog.statement("s", &format!("{alter} TABLE {} ADD COLUMN {name} INT", source.name.table));
                 self.rows[*table].iter_mut().for_each(|row| row.push(Datum::Null));
                 self.added[*table].push(name.clone());
                 let target = source.target.clone();

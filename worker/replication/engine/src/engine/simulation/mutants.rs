@@ -18,14 +18,14 @@ pub(super) enum Broken {
     NumbersAfterFilter,
     /// Rule 7: a DDL is marked as done before it is executed.
     DdlDoneFirst,
-    /// Rule 11: a chunk that was resumed counts as read at its second position.
-    ChunkNotSplit,
-    /// Rule 11: tables with further unique keys are filtered by chunk, without safe mode.
-    CoupledByChunk,
-    /// Rule 11: shards of one target are filtered each by its own positions.
-    ShardsApart,
-    /// Rule 11: the stream begins at the newest position of the copy.
-    StartsAtNewest,
+    /// Rule 11: a range counts as covered one round before it is copied.
+    CoversBeforeCopy,
+    /// Rule 11: a round reads from a view that is one transaction behind the stream.
+    StreamPassesView,
+    /// Rule 11: the restart marker of a DDL is lost.
+    RestartForgotten,
+    /// Rule 11: the applier does not ask the source about string keys.
+    KeysUndecided,
     /// Source transactions are split in the target.
     TransactionsInHalves,
 }
@@ -55,7 +55,7 @@ fn every_broken_rule_is_seen() {
     ];
     let mut missed = Vec::new();
     let random = all.map(|broken| (broken, Plan::random as fn(u64) -> Plan));
-    let copied = [ChunkNotSplit, CoupledByChunk, ShardsApart, StartsAtNewest]
+    let copied = [CoversBeforeCopy, StreamPassesView, RestartForgotten, KeysUndecided]
         .map(|broken| (broken, Plan::copied as fn(u64) -> Plan));
     for (broken, plan) in random.into_iter().chain(copied) {
         match caught_at(500, plan, Some(broken)) {

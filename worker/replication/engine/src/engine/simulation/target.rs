@@ -7,7 +7,7 @@ use std::{
 };
 
 use dm_ddl::tracker::Tracker;
-use dm_fence::{CommittedAbove, Progress, ProgressRow, SequenceNumber, StreamId};
+use dm_fence::{CommittedAbove, Progress, ProgressRow, Restart, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
 use dm_row::sqlgen::Dml;
 use dm_schema::{ObsoleteVersions, StoredTableDef};
@@ -15,7 +15,7 @@ use dm_schema::{ObsoleteVersions, StoredTableDef};
 use super::{
     TableDefs, apply_ddl,
     history::{Effect, History, Plan},
-    schema::{Datum, Table},
+    schema::Datum,
     server::{Server, ServerTable},
 };
 use crate::engine::{Config, testbed::table_def};
@@ -31,8 +31,9 @@ pub(super) struct Target {
     base: BTreeMap<TableName, Vec<String>>,
     /// With slices, a target may contain a part of a source transaction, which the reference includes as well.
     forgets_committed_above: bool,
-    /// It began as a copy with many snapshot positions, so it can only be compared at the end.
+    /// It is copied in rounds, so it is compared only after each round and at the end.
     is_copy: bool,
+    pub(super) restarts: BTreeMap<TableName, Restart>,
 }
 
 impl Target {
@@ -47,6 +48,7 @@ impl Target {
             base: BTreeMap::new(),
             forgets_committed_above: false,
             is_copy: plan.copied,
+            restarts: BTreeMap::new(),
         };
         for source in &plan.tables {
             let n_keys = if plan.fewer_keys { 1 } else { usize::MAX };
@@ -54,7 +56,7 @@ impl Target {
             target.tracker.put(source.target.clone(), table_def(&create));
             let names = source.table.columns.iter().map(|column| column.name.clone()).collect();
             target.base.insert(source.target.clone(), names);
-            if plan.wide_target {
+            if plan.wide_target || plan.copied {
                 let stored = Some(Arc::new(table_def(&source.table.create(&source.name.table, usize::MAX))));
                 target.table_defs.push(StoredTableDef::new(source.name.clone(), SequenceNumber(0), stored));
             }
@@ -93,22 +95,26 @@ impl Target {
         Ok(())
     }
 
-    /// Rows of a snapshot.
-    pub(super) fn insert_rows(
-        &mut self,
-        target: &TableName,
-        table: &Table,
-        rows: &[Vec<Datum>],
-        replaces: bool,
-    ) -> Result<(), String> {
-        let names: Vec<String> = table.columns.iter().map(|column| format!("`{}`", column.name)).collect();
-        let verb = if replaces { "REPLACE" } else { "INSERT" };
-        for row in rows {
-            let values: Vec<String> = row.iter().map(Datum::literal).collect();
-            let sql = format!("{verb} INTO {target} ({}) VALUES ({})", names.join(","), values.join(","));
-            self.server.execute(&sql).map_err(|error| format!("{error}, for {sql}"))?;
-        }
-        Ok(())
+    /// The columns that the source's table has too.
+    fn columns(&self, table: &TableName) -> Vec<String> {
+        self.server.tables[table].columns.iter().map(|(name, _)| name.clone()).filter(|name| name != "pad").collect()
+    }
+
+    /// A row of the copy.
+    pub(super) fn insert_row(&mut self, table: &TableName, row: &[Datum]) -> Result<(), String> {
+        let values: Vec<String> = row.iter().map(Datum::literal).collect();
+        let sql = format!("INSERT INTO {table} (`{}`) VALUES ({})", self.columns(table).join("`,`"), values.join(","));
+        self.server.execute(&sql).map(drop).map_err(|error| format!("{error}, for {sql}"))
+    }
+
+    pub(super) fn empty(&mut self, table: &TableName) {
+        self.server.tables.get_mut(table).expect("a table of the plan").rows.clear();
+    }
+
+    pub(super) fn check_rows(&self, table: &TableName, mut wanted: Vec<Vec<Datum>>) -> Result<(), String> {
+        let found = project(&self.server.tables[table], &self.columns(table))?;
+        wanted.sort();
+        if found == wanted { Ok(()) } else { Err(format!("{table} has {found:?}, its covered rows are {wanted:?}")) }
     }
 
     /// The fence of a transaction.
@@ -128,6 +134,7 @@ impl Target {
         }
         let update = row.advance(progress.clone()).map_err(|error| format!("a progress row refuses: {error}"))?;
         row.apply(&update, None);
+        self.restarts.extend(table_defs.stored.iter().filter_map(|it| Some((it.table.clone(), it.restarts_copy?))));
         self.table_defs.extend(table_defs.stored.iter().cloned());
         let is_obsolete = |row: &StoredTableDef| {
             let is_named = |it: &ObsoleteVersions| it.table == row.table && row.from_sequence_number < it.before;

@@ -54,7 +54,7 @@ impl Cursor {
             let (read, named) = (self.stream.span().end.gtid, &resume.committed_above_gtid);
             transaction == resume.low_watermark.next()
                 && resume.committed_above.contains(transaction)
-                && self.stream.change_position().gtid.is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
+                && self.stream.gtid().is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
                 && read.is_some_and(|read| named.iter().all(|set| read.contains_set(set)))
         };
         let is_among_committed = transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
@@ -91,8 +91,8 @@ impl Cursor {
 
     /// In a task that took over from the original DM: whether that has already applied the current change of `table`.
     pub(in crate::engine) fn written_by_dm(&self, config: &Config, table: &TableName) -> Written {
-        let position = self.stream.change_position();
-        config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, position.end, position.gtid))
+        let (end, gtid) = (self.stream.event_end(), self.stream.gtid());
+        config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, end, gtid))
     }
 
     /// All servers count the same rows, but the bytes of their images may differ. So if the target contains slices that

@@ -209,7 +209,7 @@ impl DetachedTables {
     /// Whether the main stream has committed the DDL being read, or has left it to another stream.
     pub(in crate::engine) fn has_main_passed_ddl(&self, cursor: &Cursor) -> bool {
         let Some(main) = &self.main_watermark else { return false };
-        match main.location.gtid.as_ref().zip(cursor.stream.change_position().gtid) {
+        match main.location.gtid.as_ref().zip(cursor.stream.gtid()) {
             Some((gtids, gtid)) if self.has_other_order => gtids.contains(gtid),
             Some(_) | None => main.low_watermark >= cursor.number(),
         }
@@ -251,7 +251,7 @@ impl DetachedTables {
     pub(in crate::engine) fn check_table_order(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
         let transaction = cursor.number();
         let row = self.rows.get(table).filter(|row| self.has_other_order && row.stream() == Some(self.stream));
-        match row.zip(cursor.stream.change_position().gtid) {
+        match row.zip(cursor.stream.gtid()) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
             }
@@ -263,7 +263,7 @@ impl DetachedTables {
     pub(in crate::engine) fn check_passed(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
         let transaction = cursor.number();
         let row = self.rows.get(table).filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
-        match row.zip(cursor.stream.change_position().gtid) {
+        match row.zip(cursor.stream.gtid()) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
             }
@@ -338,7 +338,7 @@ impl DetachedTables {
     /// so otherwise it would run twice, and another DDL would be mistaken for it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
         let (begun, transaction) = (&self.begun_ddls, cursor.number());
-        let Some(gtid) = cursor.stream.change_position().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
+        let Some(gtid) = cursor.stream.gtid().filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
             return Ok(());
         };
         let known = begun.get(&transaction).and_then(Option::as_ref);
@@ -355,6 +355,8 @@ impl DetachedTables {
 
     /// Whether a stream that prepares a table copy has read up to the binlog position of the copy's snapshot.
     pub(in crate::engine) fn has_reached_snapshot(&self, cursor: &Cursor) -> bool {
-        self.before_copy.as_ref().is_some_and(|it| it.is_reached(cursor.stream.server_of_read(), cursor.stream.read()))
+        self.before_copy
+            .as_ref()
+            .is_some_and(|it| it.snapshot.is_reached(cursor.stream.server_of_read(), cursor.stream.read()))
     }
 }

@@ -3,7 +3,10 @@
 //! This code does no I/O. A missing definition becomes a *question*, a command for the driver. The caller gets a
 //! [`Blocked`], and handles its event again when the reply arrives.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{Location, TableName};
@@ -35,6 +38,8 @@ pub(in crate::engine) struct Schemas {
     pub(in crate::engine) views: Views,
     /// Tables that must be compared with the source, because a DDL has generated values for their rows.
     pub(in crate::engine) unchecked: Unchecked,
+    /// The target tables that still lack deferred indexes.
+    pub(in crate::engine) deferred_indexes: BTreeSet<TableName>,
     questions: VecDeque<Command>,
 }
 
@@ -48,6 +53,7 @@ impl Schemas {
             sharing: Sharing::default(),
             views: config.views.clone(),
             unchecked: Unchecked::new(role.to_check.clone()),
+            deferred_indexes: role.deferred_indexes.clone(),
             questions: VecDeque::new(),
         };
         schemas.route_known_tables();

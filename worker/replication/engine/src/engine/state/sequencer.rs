@@ -116,7 +116,7 @@ impl Sequencer {
     pub(in crate::engine) fn check_order(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
         detached.check_begun_ddls(cursor)?;
         let is_whole = cursor.number() == cursor.intake.transaction_first();
-        if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.change_position().gtid, self.flavor) {
+        if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.gtid(), self.flavor) {
             cursor.numbering.check_order(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
         }
         Ok(())

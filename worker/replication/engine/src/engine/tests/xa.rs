@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use dm_binlog::EventType;
-use dm_copy_plan::{table_filter::TableFilter, timeline::Rank};
 use dm_model::{BinlogPosition, TableName};
 use expect_test::expect;
 
 use super::{
-    super::testbed::{Binlog, FILE, Shape, config, copied, start},
+    super::testbed::{Binlog, FILE, Shape, config, start},
     CREATE, Command, Engine, Input, Script, check, one_insert, t,
 };
 use crate::{
@@ -118,7 +117,7 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
 }
 
 #[test]
-fn a_transaction_that_nobody_saw_prepared_stops_the_run_unless_the_copy_has_it() {
+fn a_transaction_that_nobody_saw_prepared_stops_the_run() {
     let mut binlog = Binlog::new(SHAPE);
     binlog.statement("s", "XA COMMIT X'61',X'',1");
     check(
@@ -132,12 +131,6 @@ fn a_transaction_that_nobody_saw_prepared_stops_the_run_unless_the_copy_has_it()
         stop [code=60025:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 48), gtid-set: ], endLocation: [position: (mysql-bin.000001, 103), gtid-set: 11111111-1111-1111-1111-111111111111:1], origin SQL: [XA COMMIT X'61',X'',1]: the XA transaction X'61',X'',1 is committed here; it was prepared before this task began to replicate its tables, and the source no longer has that binlog, Workaround: copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, continue after it with `binlog skip`
     "#]],
     );
-    let config = config(SHAPE);
-    let mut start = start(SHAPE, &config);
-    start.copied = copied("uuid-a", &[100_000], vec![(t(), TableFilter::Single(Rank(0)))]);
-    let mut script = Script::new(config, start, CREATE);
-    script.run(&binlog).unwrap();
-    assert!(!script.log.contains("run transactions"), "{}", script.log);
 }
 
 /// Answers as the driver does.

@@ -3,7 +3,7 @@
 use dm_ddl::ParseContext;
 
 use super::*;
-use crate::engine::testbed::{Shape, config, copied};
+use crate::engine::testbed::{Shape, config};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -145,13 +145,11 @@ fn what_is_stored_is_not_listed() {
 #[test]
 fn a_copy_is_the_list_only_if_it_knows_every_table() {
     let table_defs = [StoredTableDef::new(name("a"), SequenceNumber(0), None)];
-    let (stored, copied) = (Stored { table_defs: &table_defs, ..Stored::default() }, copied("one", &[4], Vec::new()));
+    let stored = Stored { table_defs: &table_defs, ..Stored::default() };
     let is_listed = |copy, now| stored.is_listed_by(copy, Spelling::with_case(false), &[name(now)]);
-    let copy = FullCopy { copied: &copied, has_same_rules: true };
-    assert!(is_listed(copy, "b"));
-    assert!(!is_listed(copy, "A"), "it is stored as gone");
-    assert!(!is_listed(FullCopy { has_same_rules: false, ..copy }, "b"));
-    assert!(!is_listed(FullCopy { copied: &Copied::default(), ..copy }, "b"));
+    assert!(is_listed(true, "b"));
+    assert!(!is_listed(true, "A"), "it is stored as gone");
+    assert!(!is_listed(false, "b"));
 }
 
 #[test]

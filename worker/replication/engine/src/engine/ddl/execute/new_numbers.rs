@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use dm_ddl::Piece;
 use dm_fence::Existence;
 use dm_model::TableName;
+use dm_row::cascade::HeldRows;
 use dm_schema::StoredTableDef;
 use dm_translate::ComputedValues;
 
@@ -39,7 +40,9 @@ impl DdlExecutor<'_> {
             // `Unchecked` values can only be verified by a comparison.
             match config.translator.computed_values(piece, table_defs.table(&table)) {
                 None => false,
-                Some(ComputedValues::Numbers) => true,
+                // The copy has yet to read the values, or begins again because of the numbers.
+                Some(_) if self.unfinished.held(&table) == HeldRows::None => false,
+                Some(ComputedValues::Numbers) => !self.unfinished.tables().contains_key(&table),
                 // A table with a row filter differs on purpose. The validator compares it, but replication does not
                 // depend on the result.
                 Some(ComputedValues::Unchecked | ComputedValues::Checked) if config.filters_rows_of(&table) => {

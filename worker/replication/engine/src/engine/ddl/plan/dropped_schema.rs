@@ -4,9 +4,8 @@
 //! that is fed by one dropped table alone gets a DROP TABLE, so that a later table of that name starts empty.
 //!
 //! For example, if `shop.t` is routed to `dw.t`, `DROP DATABASE shop` also drops `dw.t`. A table is spared if the
-//! target is already past the statement, through the full copy (`is_in_snapshot`) or the original DM
-//! (`was_executed_by_dm`). `kept` applies the task's filters, and `plan.left_out` collects warnings about what is not
-//! dropped.
+//! original DM is already past the statement (`was_executed_by_dm`). `kept` applies the task's filters, and
+//! `plan.left_out` collects warnings about what is not dropped.
 
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::DdlEffect;
@@ -25,7 +24,7 @@ impl DdlPlanner<'_> {
             let is_shard = |(other, presence)| other != table && presence == Presence::Exists;
             schema_stays |= target.schema == target_schema && self.existing.of_target(target).any(is_shard);
             for drop in dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)? {
-                if self.is_in_snapshot(&drop)? || self.was_executed_by_dm(&drop) {
+                if self.was_executed_by_dm(&drop) {
                     // The source re-created the table after this DROP, and the target already holds the new one.
                     schema_stays |= target.schema == target_schema;
                 } else {

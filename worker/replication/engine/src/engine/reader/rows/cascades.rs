@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use dm_binlog::Value;
-use dm_copy_plan::{overlap_filter::OverlapFilter, timeline::Rank};
+use dm_copy_plan::ChunkKey;
 use dm_model::TableName;
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
-    cascade::{CascadeAction, CascadeStep, CopyTime, Link, Literal, Undecidable, Walk},
+    cascade::{CascadeAction, CascadeStep, HeldRows, Link, Literal, Reach, Undecidable, Walk},
     literal::LiteralPlan,
     mapping,
 };
@@ -18,7 +18,7 @@ use dm_row::{
 use crate::{
     engine::{
         Config, Error, RunError,
-        state::{Cursor, DetachedTables, ForeignKeys, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeys, Schemas, UnfinishedTables},
     },
     tables::catalog::Routed,
 };
@@ -26,8 +26,6 @@ use crate::{
 /// The table of a rows event to which foreign keys refer.
 pub(super) struct Parent {
     table: TableName,
-    /// The event's binlog position, relative to the snapshots from which the full copy read the tables.
-    position: Rank,
     referred: Vec<Referred>,
 }
 
@@ -50,27 +48,24 @@ pub(super) struct CascadePlanner<'a> {
     pub(super) config: &'a Config,
     pub(super) detached: &'a DetachedTables,
     pub(super) foreign_keys: &'a ForeignKeys,
-    pub(super) overlap: &'a OverlapFilter,
+    pub(super) unfinished: &'a UnfinishedTables,
     pub(super) cursor: &'a mut Cursor,
     pub(super) schemas: &'a mut Schemas,
 }
 
 impl CascadePlanner<'_> {
-    /// Whether a change of this table may cascade to rows that were copied before it. The cascades must be up to date.
-    pub(super) fn may_cascade(&self, routed: &Routed, position: Rank) -> bool {
-        let cascades = self.foreign_keys.cascades();
+    /// Whether a change of this table may cascade to rows that the target holds. The cascades must be up to date.
+    pub(super) fn may_cascade(&self, routed: &Routed) -> bool {
         let may_act = |link: &Arc<Link>| {
-            let copied = |link: &Link| self.copied(link, position);
-            // A child that was copied after the event may have descendants that were copied before it. `reach` lists
-            // the tables that an action still has to change; if it fails, `walk` reports the error.
-            let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
-            copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
+            // A child without rows may have descendants with rows. Then `walk` reports the error.
+            let reaches_rows = |it| !self.reach(&link.child, &it).is_ok_and(|it| it.targets.is_empty());
+            self.held(link) != HeldRows::None || link.possible_actions().any(reaches_rows)
         };
-        cascades.links(&routed.source).iter().any(may_act)
+        self.foreign_keys.cascades().links(&routed.source).iter().any(may_act)
     }
 
     /// Resolves the columns that foreign keys reference. The table's definition must be known.
-    pub(super) fn parent(&self, routed: &Routed, position: Rank) -> Result<Parent, RunError> {
+    pub(super) fn parent(&self, routed: &Routed) -> Result<Parent, RunError> {
         let table = &routed.source;
         // Some tables lag behind the others. A cascade is correct only if all tables connected by foreign keys are at
         // the same position, so this binlog reader must apply them all.
@@ -94,7 +89,7 @@ impl CascadePlanner<'_> {
         };
         let referred =
             self.foreign_keys.cascades().referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
-        Ok(Parent { table: table.clone(), position, referred })
+        Ok(Parent { table: table.clone(), referred })
     }
 
     /// The cascades of one row change. The keys of the child rows are unknown, so the transaction conflicts with all
@@ -113,10 +108,10 @@ impl CascadePlanner<'_> {
             },
         };
         let cascades = Arc::clone(self.foreign_keys.cascades());
-        let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.position));
-        // Undecidable: for example, a grandchild was copied before this DELETE and the child after it, so the child
-        // rows that lead to the grandchild's are gone.
-        let reach = reach.map_err(|Undecidable(table)| self.cursor.error(&Error::FkGroupApart { table }))?;
+        // The order of the copy rules out an undecidable cascade, unless a DDL has changed the tables meanwhile.
+        let reach = self.reach(&parent.table, &action).map_err(|Undecidable(table)| {
+            self.cursor.error(&Error::FkGroupApart { table: table.clone() }).about([table])
+        })?;
         if reach.targets.is_empty() {
             return Ok(None);
         }
@@ -127,7 +122,7 @@ impl CascadePlanner<'_> {
             ]);
         }
         let row = self.literals(parent, old, |_| true)?;
-        let walk = Walk::new(cascades, reach.copied_after, &parent.table, &action, row);
+        let walk = Walk::new(cascades, reach.skipped, &parent.table, &action, row);
         if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
             return Err(self.cursor.error(&Error::CascadeReplay { table: step.link.target.clone() }));
         }
@@ -147,16 +142,18 @@ impl CascadePlanner<'_> {
         }
     }
 
-    /// When the full copy read the child table, relative to this event. Rows read `After` it already reflect the
-    /// cascade.
-    fn copied(&self, link: &Link, position: Rank) -> CopyTime {
-        if self.overlap.holds_all(&link.child, &link.target, position) {
-            CopyTime::After
-        } else if self.overlap.holds_some(&link.child, position) {
-            CopyTime::Around
-        } else {
-            CopyTime::Before
-        }
+    fn reach(&self, parent: &TableName, action: &CascadeAction) -> Result<Reach, Undecidable> {
+        let is_chunk_key = |link: &Link, name: &str| {
+            // The link's own definition lacks the indexes on ignored columns.
+            let table_def = self.schemas.table_defs.table(&link.child).unwrap_or(&link.table_def);
+            ChunkKey::of(table_def).zip(table_def.column(name)).is_none_or(|(key, (at, _))| key.columns.contains(&at))
+        };
+        self.foreign_keys.cascades().reach(parent, action, |link| self.held(link), is_chunk_key)
+    }
+
+    /// Which rows of the child the target holds. In another stream, its copy may have advanced.
+    fn held(&self, link: &Link) -> HeldRows {
+        if self.detached.has_table(&link.child) { self.unfinished.held(&link.child) } else { HeldRows::All }
     }
 
     /// The wanted referenced columns of `row`, as names and SQL literals. `None` stands for NULL.

@@ -1,0 +1,203 @@
+//! Determines whether the chunk key of a binlog row lies in given ranges.
+//!
+//! DM compares integers, dates and binary strings itself. If the result depends on another column, such as a string
+//! with a collation, it is a [`Condition`] for the source: the comparisons of a chunk's SELECT, with the row's value in
+//! place of the column.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use dm_binlog::Value;
+use dm_ddl::table::{DataType, IndexKind, Table};
+use dm_row::{
+    change::LiteralRow,
+    literal::{Error, LiteralPlan, text::push_hex},
+    undecided::Condition,
+};
+
+use crate::{
+    Chunk, ChunkKey,
+    bound::{Bound, compare_literals},
+    has_known_order,
+};
+
+/// Ranges of a chunk key, compiled for one table definition.
+#[derive(Debug)]
+pub struct Locator {
+    columns: Vec<KeyColumn>,
+    ranges: Vec<Chunk>,
+}
+
+/// Where a key is, relative to the ranges.
+#[derive(Debug, Clone)]
+pub enum Placement {
+    Inside,
+    Outside,
+    /// Inside, if the source finds the condition true.
+    InsideIf(Arc<dyn Condition>),
+}
+
+#[derive(Debug)]
+struct KeyColumn {
+    at: usize,
+    plan: LiteralPlan,
+    /// The SQL before and after a literal that gives it the column's type. `None` if DM knows the order.
+    cast: Option<(String, String)>,
+}
+
+#[derive(Debug)]
+struct Key {
+    locator: Arc<Locator>,
+    literals: LiteralRow,
+}
+
+impl Locator {
+    /// `None` if keys of this table cannot be placed, or if the bounds have another number of columns.
+    pub fn new(table: &Table, ranges: &[Chunk]) -> Option<Arc<Self>> {
+        let key = ChunkKey::of(table).filter(|key| !is_ambiguous(table, key))?;
+        let columns: Vec<_> = key.columns.iter().map(|at| KeyColumn::new(table, *at)).collect::<Option<_>>()?;
+        let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
+        let fits = bounds.all(|bound| bound.literals.len() == columns.len());
+        fits.then(|| Arc::new(Self { columns, ranges: ranges.to_vec() }))
+    }
+
+    /// Whether the key has the table's column with this index.
+    pub fn reads(&self, column: usize) -> bool {
+        self.columns.iter().any(|it| it.at == column)
+    }
+
+    /// Whether two row images have the same key, byte for byte.
+    pub fn is_same_key(&self, one: &[Value<'_>], other: &[Value<'_>]) -> bool {
+        self.columns.iter().all(|column| one.get(column.at) == other.get(column.at))
+    }
+
+    /// Places a complete row image.
+    ///
+    /// # Errors
+    /// A value of the key does not fit its column.
+    pub fn place(self: &Arc<Self>, row: &[Value<'_>]) -> Result<Placement, Error> {
+        let mut literals = LiteralRow::with_capacity(self.columns.len(), 24);
+        for column in &self.columns {
+            literals.push(|out| column.write(row, out))?;
+        }
+        let key = Key { locator: Arc::clone(self), literals };
+        Ok(if self.ranges.iter().any(|range| key.is_in(range) == Some(true)) {
+            Placement::Inside
+        } else if self.ranges.iter().any(|range| key.is_in(range).is_none()) {
+            Placement::InsideIf(Arc::new(key))
+        } else {
+            Placement::Outside
+        })
+    }
+}
+
+/// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a tracked definition may
+/// list them in another order than SHOW CREATE TABLE.
+fn is_ambiguous(table: &Table, key: &ChunkKey) -> bool {
+    let others = || table.indexes.iter().filter(|index| index.name != key.index).cloned().collect();
+    table.index(&key.index).is_some_and(|index| index.kind != IndexKind::Primary)
+        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some()
+}
+
+impl KeyColumn {
+    fn new(table: &Table, at: usize) -> Option<Self> {
+        // A generated value changes with other columns, even in a DDL or a cascade.
+        let column = table.columns.get(at).filter(|column| column.generated.is_none())?;
+        let cast_as = |name: &str| Some(("CAST(".to_owned(), format!(" AS {name})")));
+        let cast = match &column.data_type {
+            known if has_known_order(known) => None,
+            // Their bounds are numbers. The 64th member of a SET is a sign bit in comparisons.
+            DataType::Enum { .. } | DataType::Bit { .. } => None,
+            DataType::Set { members } if members.len() < 64 => None,
+            DataType::Decimal { .. } => Some(Default::default()),
+            DataType::Time { .. } => cast_as("TIME(6)"),
+            DataType::Uuid => cast_as("UUID"),
+            DataType::Inet4 => cast_as("INET4"),
+            DataType::Inet6 => cast_as("INET6"),
+            DataType::Char { .. } | DataType::VarChar { .. } => {
+                let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
+                let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+                if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
+                    return None;
+                }
+                // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
+                let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+                Some((format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")))
+            }
+            // FLOAT(M,D) is compared with a tolerance, and TEXT is sorted by a prefix.
+            _ => return None,
+        };
+        Some(Self { at, plan: LiteralPlan::of_source(table, column), cast })
+    }
+
+    fn write(&self, row: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
+        match (row.get(self.at), self.plan.charset()) {
+            (None | Some(Value::Null), _) => return Err(Error::Type { found: "null", data_type: "of a key" }),
+            (Some(Value::Bytes(bytes)), Some(_)) => push_hex(out, bytes, 0),
+            (Some(Value::OwnedBytes(bytes)), Some(_)) => push_hex(out, bytes, 0),
+            (Some(value), _) => self.plan.write_sortable(value, out)?,
+        }
+        Ok(())
+    }
+}
+
+impl Key {
+    /// `None` if only the source can determine it.
+    fn is_in(&self, range: &Chunk) -> Option<bool> {
+        let above_lower = range.lower.as_ref().map_or(Some(true), |bound| self.is_above(bound));
+        let above_upper = range.upper.as_ref().map_or(Some(false), |bound| self.is_above(bound));
+        match (above_lower, above_upper) {
+            (Some(false), _) | (_, Some(true)) => Some(false),
+            (Some(true), Some(false)) => Some(true),
+            (None, _) | (_, None) => None,
+        }
+    }
+
+    fn is_above(&self, bound: &Bound) -> Option<bool> {
+        for (at, column) in self.locator.columns.iter().enumerate() {
+            let order =
+                column.cast.is_none().then(|| compare_literals(self.literals.get(at), bound.literals.get(at)))?;
+            if order.is_ne() {
+                return Some(order.is_gt());
+            }
+        }
+        Some(false)
+    }
+
+    /// The expression `key > bound`, for the key's columns from `at` on.
+    fn above(&self, bound: &Bound, at: usize) -> Vec<u8> {
+        let Some(column) = self.locator.columns.get(at) else { return b"0".to_vec() };
+        let (own, limit, rest) = (self.literals.get(at), bound.literals.get(at), self.above(bound, at + 1));
+        let Some((before, after)) = &column.cast else {
+            return match compare_literals(own, limit) {
+                Ordering::Less => b"0".to_vec(),
+                Ordering::Equal => rest,
+                Ordering::Greater => b"1".to_vec(),
+            };
+        };
+        let cast = |literal| [before.as_bytes(), literal, after.as_bytes()].concat();
+        // MySQL converts a string to TIME only for the comparison with a column.
+        let limit = if column.plan.charset().is_some() { limit.to_vec() } else { cast(limit) };
+        let is = |operator: &[u8]| [b"(", &cast(own)[..], operator, &limit, b")"].concat();
+        match &rest[..] {
+            b"0" => is(b">"),
+            b"1" => is(b">="),
+            rest => [b"(", &is(b">")[..], b" OR ", &is(b"="), b" AND ", rest, b")"].concat(),
+        }
+    }
+}
+
+impl Condition for Key {
+    fn sql(&self) -> Vec<u8> {
+        let contains = |range: &Chunk| {
+            let lower = range.lower.as_ref().map_or(b"1".to_vec(), |bound| self.above(bound, 0));
+            let upper = range.upper.as_ref().map_or(b"0".to_vec(), |bound| self.above(bound, 0));
+            [&lower[..], b" AND NOT ", &upper].concat()
+        };
+        let open = self.locator.ranges.iter().filter(|range| self.is_in(range).is_none());
+        open.map(contains).collect::<Vec<_>>().join(&b" OR "[..])
+    }
+
+    fn n_bytes(&self) -> usize {
+        size_of::<Self>() + self.literals.n_bytes()
+    }
+}

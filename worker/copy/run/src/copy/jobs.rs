@@ -1,0 +1,64 @@
+//! Hands the chunks of a round to its pairs of connections, until the round expires.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use dm_copy_plan::ledger::ChunkJob;
+use dm_model::TableName;
+
+use super::{CopyRound, TableCopy, locked};
+
+#[derive(Debug)]
+pub(crate) struct Jobs {
+    /// The chunks in [copy order](dm_copy_plan::order), and the table of the one that was taken last.
+    queue: Mutex<(VecDeque<ChunkJob>, Option<TableName>)>,
+    is_expired: AtomicBool,
+}
+
+pub(super) enum Next<'a> {
+    Job(Box<ChunkJob>, &'a TableCopy),
+    /// Other pairs are finishing a prerequisite of the next table.
+    Wait,
+    End,
+}
+
+impl Jobs {
+    pub(crate) fn new(jobs: VecDeque<ChunkJob>) -> Self {
+        Self { queue: Mutex::new((jobs, None)), is_expired: AtomicBool::new(false) }
+    }
+
+    /// Ends the round after at least one batch. Tables that need one view are finished first if they are begun.
+    pub(crate) fn expire(&self) {
+        self.is_expired.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.is_expired.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn next<'a>(&self, round: &'a CopyRound) -> Next<'a> {
+        let (jobs, last) = &mut *locked(&self.queue);
+        let is_readable = |name: &TableName| round.tables.contains_key(name) && !locked(&round.changed).contains(name);
+        while let Some(job) = jobs.pop_front() {
+            let (name, table) = (&job.row.table, &round.tables[&job.row.table]);
+            let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !locked(&round.ledger).is_done(it)));
+            let is_begun = |last: &TableName| table.one_view.is_some() && table.one_view == round.tables[last].one_view;
+            let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);
+            if is_late || !is_readable(name) || !awaited.iter().copied().all(is_readable) {
+                continue;
+            }
+            if !awaited.is_empty() {
+                jobs.push_front(job);
+                return Next::Wait;
+            }
+            *last = Some(name.clone());
+            return Next::Job(Box::new(job), table);
+        }
+        Next::End
+    }
+}

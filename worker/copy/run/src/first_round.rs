@@ -1,0 +1,170 @@
+//! The full copy up to the start of replication: plans all tables, and copies from the first view.
+//!
+//! The progress rows have no location until then. The position of the first view is in the chunks that it has written.
+
+use std::time::Duration;
+
+use dm_copy_plan::position::SnapshotPosition;
+use dm_fence::{CommittedAbove, Progress};
+use dm_model::{
+    Stage, UnitKind,
+    error::{Report, Retry},
+};
+use dm_store::fence::{outcome::OWNERSHIP_ENDED, table_stream, task_fact, task_fact::Fact};
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    ownership::{FullCopy, Ownership},
+    status::{LoadView, UnitView},
+    target::writer::WriteRefusal,
+};
+use mysql_async::Conn;
+use tracing::{info, warn};
+
+use crate::{
+    Copier, MAX_FAILED_ROUNDS, Round, RoundKind, copy::locked, error::Error, load, round::RoundEnd, show_duplicates,
+};
+
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+impl Copier {
+    /// Copies until the full copy is complete, or needs replication for its next round. Afterwards the ownership has
+    /// the [`FullCopy`] and the current progress rows.
+    ///
+    /// # Errors
+    /// Also `UnitEnd::Drained` after a stop. The next run continues with what is committed.
+    pub async fn begin(&self, ownership: &mut Ownership, stop: &Stop) -> Result<(), EarlyEnd> {
+        let mut round = Round::new(self, ownership, stop, RoundKind::First)?;
+        round.rows.clone_from(&ownership.takeover.taken.rows);
+        let copy = stop.kill.run_until_cancelled(Box::pin(round.run_first())).await;
+        let (copy, Round { rows, is_doubtful, .. }) = (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
+        if is_doubtful {
+            let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy's progress rows are read again");
+            return Err(EarlyEnd::TakeOverAgain(report));
+        }
+        ownership.know_rows(&rows);
+        ownership.copy = Some(copy);
+        Ok(())
+    }
+}
+
+impl Round<'_> {
+    async fn run_first(&mut self) -> Result<FullCopy, EarlyEnd> {
+        let Ownership { config, takeover, context, .. } = self.ownership;
+        let resume = &takeover.taken.resume;
+        if !self.options.ignored.is_empty() {
+            let options = self.options.ignored.join(" ");
+            warn!(options, "extra-args that only concern files are ignored: the copy writes none");
+        }
+        let mut conn = self.target_conn().await?;
+        self.load_stored(&mut conn).await?;
+        let is_fresh = resume.location.is_empty() || self.has_rows_left(&mut conn).await?;
+        Box::pin(self.discard_dm_load(&mut conn)).await?;
+        self.load_deferred_indexes(&mut conn).await?;
+        let _closed = conn.disconnect().await;
+        show_duplicates(&context.cell, &self.copier.ledger);
+        let is_fresh = is_fresh || !self.copier.indexes.tables().is_empty();
+        if !is_fresh && config.mode.has_sync() {
+            let n_bytes = self.ledger().counts().n_bytes;
+            context.cell.update(|view| view.counts.copied_bytes = n_bytes);
+            return Ok(FullCopy { location: resume.location.clone(), is_fresh, is_running: false });
+        }
+        context.cell.announce(|view| {
+            (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
+            view.unit_view = UnitView::Load(LoadView::default());
+        });
+        self.ignore_start_time().await?;
+        let stored = SnapshotPosition { server: resume.source_uuid.clone(), location: resume.location.clone() };
+        let oldest = self.ledger().oldest_position().filter(|_| resume.location.is_empty());
+        locked(&self.copier.estimated).view = oldest.map_or(stored, |(position, _)| position);
+        if resume.location.is_empty() && config.mode.reads_dump() {
+            Box::pin(load::plan::ensure(self)).await?;
+        }
+        self.copier.begin_reports();
+        if resume.location.is_empty() || !config.mode.has_sync() {
+            Box::pin(self.copy_rows()).await?;
+        }
+        self.start_builders().await?;
+        let has_all_rows = self.ledger().is_complete();
+        let is_running = !(has_all_rows && self.wait_for_indexes().await?);
+        let position = locked(&self.copier.estimated).view.clone();
+        if resume.location.is_empty() {
+            self.store_start(position.clone()).await?;
+        }
+        if !is_running {
+            self.copier.end_reports().await;
+            info!(location = %position.location, "full copy complete");
+        }
+        Ok(FullCopy { location: position.location, is_fresh, is_running })
+    }
+
+    /// Whether a table of the main stream is unfinished. A detached one is finished like a `table copy`.
+    async fn has_rows_left(&self, conn: &mut Conn) -> Result<bool, Error> {
+        if self.ledger().is_complete() {
+            return Ok(false);
+        }
+        let detached = table_stream::detached(conn, &self.ownership.target).await?;
+        Ok(self.ledger().unfinished().any(|table| !detached.contains(table)))
+    }
+
+    /// Marks a `--start-time` as used: the copied rows need exactly the binlog that follows their view.
+    async fn ignore_start_time(&mut self) -> Result<(), EarlyEnd> {
+        let note = self.ownership.context.assignment.start_time_note().filter(|_| self.follows_binlog());
+        if note.is_none() {
+            return Ok(());
+        }
+        warn!("--start-time is ignored: replication starts at the position of the full copy");
+        self.write(&[task_fact::put(&self.ownership.target, &Fact::StartTime(note))]).await
+    }
+
+    /// Opens views until all rows are copied, or until there are rows that replication must bring to the next view.
+    async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
+        let reads_dump = self.ownership.config.mode.reads_dump();
+        self.ownership.context.cell.copy_activity().set_reads_dump(reads_dump);
+        let mut error = None;
+        for n_failures in 0.. {
+            let has_rows = self.ledger().has_copied_rows();
+            if has_rows && (self.follows_binlog() || self.ledger().is_complete()) {
+                break;
+            }
+            if n_failures == MAX_FAILED_ROUNDS {
+                // Without an error, the source's tables keep changing while they are copied.
+                return Err(Report::of(&error.unwrap_or(Error::ListMoves), Retry::Backoff).into());
+            }
+            if n_failures > 0 {
+                self.unless_stopped(tokio::time::sleep(PAUSE_AFTER_FAILURE)).await?;
+            }
+            let ended = if reads_dump { Box::pin(load::round(self)).await } else { Box::pin(self.copy_all()).await };
+            match ended? {
+                RoundEnd::Complete => break,
+                RoundEnd::Again(cause) => error = cause,
+            }
+        }
+        self.ownership.context.cell.copy_activity().set_reads_dump(false);
+        Ok(())
+    }
+
+    /// Stores the position at which replication starts. No binlog transaction was applied, so the watermark stays.
+    async fn store_start(&mut self, position: SnapshotPosition) -> Result<(), EarlyEnd> {
+        let is_mixed = self.ledger().oldest_position().is_some_and(|(_, has_others)| has_others);
+        let has_sync = self.ownership.config.mode.has_sync();
+        dm_subtask::fail_point::pass("copy-complete");
+        if is_mixed || position.location.is_empty() {
+            let error = if is_mixed { Error::SeveralPositions } else { Error::NoBinlog };
+            return if has_sync { Err(error.into()) } else { Ok(()) };
+        }
+        let mut writer = self.writer(0)?;
+        let row = writer.row();
+        let progress = Progress {
+            transactions: Vec::new(),
+            low_watermark: row.low_watermark,
+            low_watermark_location: position.location,
+            committed_above: CommittedAbove::new(),
+            committed_above_gtid: row.committed_above_gtid.clone(),
+            source_uuid: position.server,
+            src_ts: row.src_ts,
+        };
+        let advanced = writer.advance(progress, &[]).await;
+        self.park(writer).await;
+        advanced.map_err(WriteRefusal::into_early_end)
+    }
+}

@@ -1,0 +1,186 @@
+//! Opens the read view of a round, and determines the table definitions at its position.
+//!
+//! Definitions are not part of a snapshot. They are read before and after it is opened, and count only if both agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_copy_plan::{ChunkKey, Order, ledger::Ledger, position::SnapshotPosition, revision::same_rows};
+use dm_ddl::table::Table;
+use dm_feed::{
+    Source,
+    read_view::{self, ReadView},
+};
+use dm_model::TableName;
+use dm_mysql::schema;
+use dm_store::fence::chunk;
+use dm_subtask::{end::EarlyEnd, ownership::Ownership, status::StatusCell};
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use crate::{
+    Round, RoundKind, error::Error, identity, options::SnapshotConsistency, plan::RoutedTable, source, target,
+};
+
+/// How often DDL may interfere with opening the first view.
+const LIST_TRIES: u32 = 5;
+
+/// Connections that see the source at one binlog position.
+#[derive(Debug)]
+pub struct View {
+    pub position: SnapshotPosition,
+    pub(crate) readers: Vec<Conn>,
+    pub(crate) opened_at: Instant,
+    /// All replicated tables.
+    pub(crate) tables: BTreeMap<TableName, RoutedTable>,
+    /// The CREATE TABLE statement and the definition of each requested table that no DDL has changed meanwhile.
+    pub(crate) table_defs: BTreeMap<TableName, (String, Table)>,
+}
+
+impl View {
+    /// `None` if the table does not exist, or if its definition at the position cannot be determined.
+    pub fn table_def(&self, table: &TableName) -> Option<&Table> {
+        self.table_defs.get(table).map(|(_, table_def)| table_def)
+    }
+
+    /// Ends the source's transactions. Only position and definitions remain.
+    pub fn close(&mut self) {
+        self.readers.clear();
+    }
+
+    /// Returns the definition of `target`, which is created from the source's `table` if it is missing.
+    ///
+    /// # Errors
+    /// The table cannot be translated or created.
+    pub async fn ensure_target(
+        &self,
+        ownership: &Ownership,
+        table: &TableName,
+        target: &TableName,
+    ) -> Result<Table, EarlyEnd> {
+        let (create_sql, _) = self.table_defs.get(table).ok_or_else(|| Error::Altered { table: table.clone() })?;
+        Ok(Box::pin(target::ensure_table(target::Wanted { table, create_sql: create_sql.clone(), target }, ownership))
+            .await?)
+    }
+}
+
+/// The replicated tables, and the CREATE TABLE statements of some.
+struct Listing {
+    tables: BTreeMap<TableName, RoutedTable>,
+    statements: BTreeMap<TableName, String>,
+}
+
+impl Round<'_> {
+    /// Splits those of `tables` whose chunk bounds take a scan of the index, so that no view stays open for that.
+    ///
+    /// # Errors
+    /// The source's tables cannot be listed, or a stop is requested.
+    pub async fn split_unplanned(&mut self, tables: &BTreeSet<TableName>) -> Result<(), EarlyEnd> {
+        let ledger = Ledger::new(chunk::load_unfinished(&mut self.target_conn().await?, &self.ownership.target).await?);
+        let is_unplanned = |it: &&TableName| ledger.is_unplanned(it) || ledger.must_begin_again(it);
+        let tables = BTreeSet::from_iter(tables.iter().filter(is_unplanned).cloned());
+        if tables.is_empty() { Ok(()) } else { self.split(Some(&tables)).await }
+    }
+
+    pub(crate) async fn split(&mut self, tables: Option<&BTreeSet<TableName>>) -> Result<(), EarlyEnd> {
+        let split = async {
+            let (mut conn, mut splits) = (self.ownership.source.rows.connect().await?, BTreeMap::new());
+            for (name, RoutedTable { entry, .. }) in self.list(&mut conn).await? {
+                if tables.is_none_or(|it| it.contains(&name))
+                    && source::is_large(&entry, &self.options)
+                    && let Some((_, table_def)) = source::table_def(&mut conn, &name).await?
+                    && ChunkKey::of(&table_def).is_some_and(|key| key.order != Order::Integer)
+                {
+                    match source::split(&mut conn, &name, &table_def, &entry, &self.options).await {
+                        Ok(chunks) => drop(splits.insert(name, (table_def, chunks))),
+                        Err(error) => debug!(table = %name, %error, "the table is split within the view"),
+                    }
+                }
+            }
+            let _closed = conn.disconnect().await;
+            Ok::<_, Error>(splits)
+        };
+        self.splits = self.unless_stopped(Box::pin(split)).await??;
+        Ok(())
+    }
+
+    /// Opens a view with the definitions of `tables`. For `None`, it has those of all tables. Cancel safe.
+    ///
+    /// # Errors
+    /// The source cannot be read or locked, or DDL keeps interfering.
+    pub async fn open_view(&self, tables: Option<&BTreeSet<TableName>>) -> Result<View, Error> {
+        let Ownership { source, context, config, .. } = self.ownership;
+        // Replication finds the PREPARE of a later XA transaction, but that of an older one may be purged.
+        if self.kind == RoundKind::First && config.mode.has_sync() {
+            read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
+        }
+        for _ in 0..LIST_TRIES {
+            let before = self.listing(tables).await?;
+            let names = Vec::from_iter(before.statements.keys().cloned());
+            let ReadView { readers, server, location } =
+                open(source, &context.cell, self.options.n_pairs, self.options.consistency, &names).await?;
+            if config.mode.has_sync() && location.is_empty() {
+                return Err(Error::NoBinlog);
+            }
+            let (opened_at, after, mut table_defs) = (Instant::now(), self.listing(tables).await?, BTreeMap::new());
+            for (name, sql) in after.statements {
+                let (Some(earlier), table_def) = (before.statements.get(&name), source::parse(&name, &sql)?) else {
+                    continue;
+                };
+                // The texts also differ by the AUTO_INCREMENT counter.
+                let is_same = *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
+                if is_same && before.tables[&name].identity == after.tables[&name].identity {
+                    table_defs.insert(name, (sql, table_def));
+                }
+            }
+            if tables.is_some() || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2] {
+                let position = SnapshotPosition { server, location };
+                return Ok(View { position, readers, opened_at, tables: after.tables, table_defs });
+            }
+            info!("tables came, went or changed while the view was opened; opening another");
+        }
+        Err(Error::ListMoves)
+    }
+
+    /// Reads from the server that has the view, on a new connection because the wait for a lock may be long.
+    async fn listing(&self, wanted: Option<&BTreeSet<TableName>>) -> Result<Listing, Error> {
+        let mut conn = self.ownership.source.rows.connect().await?;
+        let tables = self.list(&mut conn).await?;
+        let names = Vec::from_iter(tables.keys().filter(|name| wanted.is_none_or(|it| it.contains(name))));
+        let statements = schema::create_tables(&mut conn, &names).await?.into_iter().zip(names);
+        let statements = statements.filter_map(|(sql, name)| Some((name.clone(), sql?))).collect();
+        let _closed = conn.disconnect().await;
+        Ok(Listing { tables, statements })
+    }
+
+    async fn list(&self, conn: &mut Conn) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
+        let Ownership { rules, online_ddl, source, config, .. } = self.ownership;
+        match conn.query_drop("SET SESSION information_schema_stats_expiry = 0").await {
+            // Only MySQL caches estimates.
+            Ok(()) | Err(mysql_async::Error::Server(_)) => {}
+            Err(error) => return Err(Error::Read(error)),
+        }
+        let tables = self.route(source::list(conn, rules, online_ddl.as_ref()).await?, identity::all(conn).await?)?;
+        if source.facts.lower_case_table_names == 0 || !config.mode.has_sync() {
+            return Ok(tables);
+        }
+        // Replication looks chunks up by the names in row events.
+        let logged = |name: TableName| TableName::new(target::fold(&name.schema), target::fold(&name.table));
+        Ok(tables.into_iter().map(|(name, routed)| (logged(name), routed)).collect())
+    }
+}
+
+/// As [`read_view::open`], and shows in the status what the view waits for.
+pub(crate) async fn open(
+    source: &Source,
+    cell: &StatusCell,
+    n: usize,
+    consistency: SnapshotConsistency,
+    tables: &[TableName],
+) -> Result<ReadView, Error> {
+    let show = |blocked_on: Option<String>| match blocked_on {
+        Some(blockers) => cell.announce(|view| view.copy_blocked_on = Some(blockers)),
+        None => cell.update(|view| view.copy_blocked_on = None),
+    };
+    Ok(read_view::open(source, n, consistency, tables, &show).await?)
+}

@@ -1,0 +1,58 @@
+//! Determines when a round must give up its read view.
+//!
+//! InnoDB cannot purge row versions that an open view may need. They accumulate in the *history list*, and slow down the
+//! source's own queries (MySQL manual, "Purge Configuration").
+
+use std::time::Duration;
+
+use dm_mysql::Connector;
+use dm_subtask::ownership::Ownership;
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
+
+const POLL: Duration = Duration::from_secs(1);
+/// MariaDB has a status variable. MySQL's metric needs the PROCESS privilege.
+const QUERIES: [&str; 2] = [
+    "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
+    "SELECT name, `count` FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'",
+];
+
+/// Returns the name of the setting whose limit is reached. However long the round's preparation took, half of
+/// `max-view-age` remains for rows.
+pub(crate) async fn reached(ownership: &Ownership, opened_at: Instant) -> &'static str {
+    let dump = &ownership.config.dump;
+    let left = dump.max_view_age.saturating_sub(opened_at.elapsed()).max(dump.max_view_age / 2);
+    let grown = timeout(left, history_growth(&ownership.source.rows, dump.max_history_growth)).await;
+    if grown.is_ok() { "max-history-growth" } else { "max-view-age" }
+}
+
+/// Returns once the history list is longer by `limit` than its minimum since the call. Never returns if the server
+/// does not show the length.
+async fn history_growth(source: &Connector, limit: u64) {
+    let (mut conn, mut shortest) = (None, u64::MAX);
+    loop {
+        match history_length(source, &mut conn).await {
+            Some(length) if length.saturating_sub(shortest) >= limit => return,
+            Some(length) => shortest = shortest.min(length),
+            None => {
+                debug!("cannot read the length of the source's history list");
+                conn = None;
+                sleep(POLL * 30).await;
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+async fn history_length(source: &Connector, conn: &mut Option<Conn>) -> Option<u64> {
+    if conn.is_none() {
+        *conn = source.connect().await.ok();
+    }
+    for sql in QUERIES {
+        if let Some(row) = conn.as_mut()?.query_first::<mysql_async::Row, _>(sql).await.ok()? {
+            return row.get_opt(1)?.ok();
+        }
+    }
+    None
+}

@@ -1,0 +1,146 @@
+//! Decides whose unfinished copy a DDL restarts (ADR 84).
+//!
+//! The DDL is replicated as always. If the covered ranges then no longer describe the target's rows, its transaction
+//! replaces them with a [`Restart`] marker, and the stream skips the table's rows from there on.
+
+use std::collections::BTreeMap;
+
+use dm_copy_plan::{
+    ChunkKey,
+    coverage::{Coverage, can_locate, has_same_key},
+};
+use dm_ddl::{Piece, table::Table};
+use dm_fence::{Existence, Restart};
+use dm_model::TableName;
+use dm_row::cascade::HeldRows;
+use dm_schema::{
+    StoredTableDef,
+    changed_tables::{FreedNames, changed_tables},
+};
+use dm_translate::ComputedValues;
+
+use super::DdlExecutor;
+use crate::{
+    engine::ddl::{parse::DdlEvent, plan::DdlPlan},
+    name_case::Spelling,
+    tables::catalog::is_replicated,
+};
+
+type Restarts = BTreeMap<TableName, Restart>;
+
+impl DdlExecutor<'_> {
+    /// The markers that the DDL causes. Call it before the DDL is applied to the table definitions. `living_on`: tables
+    /// that an online schema change replaces with an unknown definition.
+    pub(in crate::engine::ddl) fn restarts(
+        &self,
+        plan: &DdlPlan,
+        event: &DdlEvent<'_>,
+        living_on: &[TableName],
+    ) -> Restarts {
+        let (mut found, unfinished) = (Restarts::new(), self.unfinished.tables());
+        if !self.may_restart() {
+            return found;
+        }
+        // The marker that the table gets if its rows stay. `None` for a finished table.
+        let marker = |found: &Restarts, table: &TableName| {
+            found.get(table).copied().or(unfinished.get(table).map(|coverage| match coverage {
+                Coverage::Restart(restart) => *restart,
+                Coverage::Ranges(_) => Restart::Stale,
+            }))
+        };
+        if event.parsed.is_err() {
+            let sql = event.text.sql.to_lowercase();
+            let named = unfinished.keys().filter(|table| sql.contains(&table.table.to_lowercase()));
+            return named.filter_map(|table| Some((table.clone(), marker(&found, table)?))).collect();
+        }
+        let mut trial = self.schemas.table_defs.trial(self.cursor.number());
+        for piece in &plan.followed {
+            let (tables, freed) = (changed_tables(piece), FreedNames::by(piece));
+            let before = piece.target().and_then(|table| trial.table(&table).cloned());
+            trial.follow(piece);
+            match (piece.target(), piece.renamed_to(), &freed) {
+                (Some(from), Some(to), FreedNames::Table(_)) => {
+                    let restart = match (marker(&found, &from), marker(&found, &to)) {
+                        (None, None) => None,
+                        (Some(Restart::Empty), None | Some(Restart::Empty)) => Some(Restart::Empty),
+                        _ => Some(Restart::Stale),
+                    };
+                    found.extend(restart.map(|restart| (to, restart)));
+                }
+                // EXCHANGE PARTITION and its relatives move rows between the tables.
+                (Some(table), ..) if tables.iter().any(|other| *other != table) => {
+                    if tables.iter().any(|table| marker(&found, table).is_some()) {
+                        found.extend(tables.into_iter().map(|table| (table, Restart::Stale)));
+                    }
+                }
+                (Some(table), ..) => {
+                    let after = trial.table(&table).filter(|_| !trial.found().doubts.contains_key(&table));
+                    if !before.zip(after).is_some_and(|(before, after)| self.keeps_ranges(piece, &before, after)) {
+                        found.extend(marker(&found, &table).map(|restart| (table, restart)));
+                    }
+                }
+                (None, ..) => {}
+            }
+            let gone = freed.among(unfinished).chain(freed.among(&found)).filter(|it| !living_on.contains(it));
+            for table in gone.cloned().collect::<Vec<_>>() {
+                // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones must still be deleted.
+                let is_stale = unfinished.get(&table) == Some(&Coverage::Restart(Restart::Stale))
+                    && !self.schemas.is_dropped(&table, &plan.parts);
+                found.insert(table, if is_stale { Restart::Stale } else { Restart::Empty });
+            }
+        }
+        found
+    }
+
+    /// Applies the markers, and attaches them to the definitions that the DDL stores. Call it after the DDL is applied.
+    pub(super) fn add_restarts(&mut self, mut restarts: Restarts, stored: &mut Vec<StoredTableDef>) {
+        while let Some((table, restart)) = restarts.pop_first().or_else(|| Some((self.orphan()?, Restart::Stale))) {
+            let was_stale = self.unfinished.tables().get(&table) == Some(&Coverage::Restart(Restart::Stale));
+            if !self.is_own(&table) || (was_stale && restart == Restart::Stale) {
+                continue;
+            }
+            if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
+                entry.restarts_copy = Some(restart);
+            } else {
+                let entry = self.schemas.table_defs.entry(&table, self.cursor.number());
+                let existence = if restart == Restart::Stale { Existence::Exists } else { entry.existence };
+                stored.push(StoredTableDef { existence, restarts_copy: Some(restart), ..entry });
+            }
+            self.unfinished.restart(table, restart);
+        }
+    }
+
+    /// An earlier run has stored the markers of the DDLs that it has committed.
+    fn may_restart(&self) -> bool {
+        !self.unfinished.tables().is_empty() && !self.cursor.numbering.was_committed(self.cursor.number())
+    }
+
+    fn is_own(&self, table: &TableName) -> bool {
+        is_replicated(self.config, table) && self.detached.applies(table, self.cursor.number())
+    }
+
+    /// Whether the piece has the same effect on the rows of a range, whichever other rows the table has.
+    fn keeps_ranges(&self, piece: &Piece, before: &Table, after: &Table) -> bool {
+        let mut key = ChunkKey::of(before).into_iter().flat_map(|key| key.columns).map(|at| &before.columns[at].name);
+        has_same_key(before, after)
+            && can_locate(before) == can_locate(after)
+            && key.all(|name| piece.column_name_after(name).is_some_and(|it| it.eq_ignore_ascii_case(name)))
+            && !piece.is_alter_ignore()
+            && !matches!(self.config.translator.computed_values(piece, Some(before)), Some(ComputedValues::Numbers))
+    }
+
+    /// If the target checks foreign keys: a table with covered rows whose parent rows may be missing. The target would
+    /// refuse its changes, and miss cascades.
+    fn orphan(&self) -> Option<TableName> {
+        if !self.config.parent_keys || !self.may_restart() {
+            return None;
+        }
+        let is_partial = |parent: TableName| self.is_own(&parent) && self.unfinished.held(&parent) != HeldRows::All;
+        let is_orphan = |(child, table_def): &(&TableName, &Table)| {
+            table_def.foreign_keys.iter().any(|key| is_partial(Spelling::new(self.config).of_table(&key.parent(child))))
+                && self.unfinished.held(child) != HeldRows::None
+                && self.is_own(child)
+        };
+        self.schemas.table_defs.tables().find(is_orphan).map(|(child, _)| child.clone())
+    }
+}

@@ -1,0 +1,70 @@
+//! The tables whose copy is not finished, and what the target holds of each as of the event being read (ADR 84).
+//!
+//! A stream only takes coverage away, at a DDL. Ranges grow between its runs.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_copy_plan::{
+    Chunk,
+    coverage::{Coverage, Locator, Unfinished},
+};
+use dm_fence::Restart;
+use dm_model::TableName;
+use dm_row::cascade::HeldRows;
+use dm_schema::table_defs::TableDefs;
+
+use crate::engine::Error;
+
+#[derive(Debug)]
+pub(in crate::engine) struct UnfinishedTables {
+    tables: Unfinished,
+    /// With the version of the table definitions for which each was compiled.
+    locators: BTreeMap<TableName, (u64, Arc<Locator>)>,
+}
+
+impl UnfinishedTables {
+    pub(in crate::engine) fn new(tables: Unfinished) -> Self {
+        Self { tables, locators: BTreeMap::new() }
+    }
+
+    pub(in crate::engine) fn tables(&self) -> &Unfinished {
+        &self.tables
+    }
+
+    /// Which rows of the table replication maintains.
+    pub(in crate::engine) fn held(&self, table: &TableName) -> HeldRows {
+        match self.tables.get(table) {
+            Some(Coverage::Restart(_)) => HeldRows::None,
+            Some(Coverage::Ranges(ranges)) if *ranges != [Chunk::ALL] => HeldRows::Some,
+            Some(Coverage::Ranges(_)) | None => HeldRows::All,
+        }
+    }
+
+    /// `None` unless only some rows are held. The table's definition must be known.
+    pub(in crate::engine) fn locator(
+        &mut self,
+        table: &TableName,
+        table_defs: &TableDefs,
+    ) -> Result<Option<Arc<Locator>>, Error> {
+        let (Some(Coverage::Ranges(ranges)), HeldRows::Some) = (self.tables.get(table), self.held(table)) else {
+            return Ok(None);
+        };
+        if let Some((_, locator)) = self.locators.get(table).filter(|(version, _)| *version == table_defs.version()) {
+            return Ok(Some(Arc::clone(locator)));
+        }
+        let locator = table_defs.table(table).and_then(|table_def| Locator::new(table_def, ranges));
+        let why = "it lacks the key by which the table is being copied";
+        let locator = locator.ok_or_else(|| Error::NoTableDef { table: table.clone(), why: why.to_owned() })?;
+        self.locators.insert(table.clone(), (table_defs.version(), Arc::clone(&locator)));
+        Ok(Some(locator))
+    }
+
+    pub(in crate::engine) fn restart(&mut self, table: TableName, restart: Restart) {
+        self.tables.insert(table, Coverage::Restart(restart));
+    }
+
+    /// Another stream has finished the table's copy.
+    pub(in crate::engine) fn finish(&mut self, table: &TableName) {
+        self.tables.remove(table);
+    }
+}

@@ -1,0 +1,450 @@
+//! Alternates between a stream that has unfinished tables and the rounds that copy them (exactly-once.md rule 11).
+//!
+//! For the full copy that is the main stream. For `table copy` it is a catch-up stream, so that other tables do not
+//! wait. A stream reads the covered ranges when it opens, and they grow only while it is closed at the round's view.
+//! Nothing here is stored: after a crash the stream simply opens with the ranges that are committed.
+
+mod task;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_copy::{Copier, MAX_FAILED_ROUNDS, N_WRITERS, RoundKind};
+use dm_copy_plan::{
+    coverage::{Coverage, Unfinished},
+    position::SnapshotPosition,
+};
+use dm_fence::{ReadPoint, Restart, StreamId};
+use dm_model::{
+    Pauses, TableName,
+    error::{Report, Retry},
+};
+use dm_replication::{
+    engine::{Blocked, Input, ReaderPause},
+    table_stream::{TableState, TableStream, TargetRows},
+};
+use dm_schema::StoredTableDef;
+use dm_store::fence::stream;
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    fail_point, log_field,
+    ownership::Ownership,
+};
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, info, warn};
+
+use self::task::{Advance, Permit, RoundTask};
+use super::{BUG, Streams, start, table_defs};
+
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
+/// How often a table copy is tried with rows that a merged table refuses. They may be moving between shards.
+const MAX_REFUSALS: u32 = 4;
+/// A round that has to end gets this long to finish its transactions.
+const GRACE: Duration = Duration::from_secs(9);
+
+pub(super) struct Rounds {
+    pub(super) copier: Arc<Copier>,
+    /// Tables whose automatic copy is prepared, and is reported when it is complete.
+    pub(super) automatic: Vec<TableName>,
+    is_first_copy: bool,
+    unfinished: Unfinished,
+    running: Option<RunningRound>,
+    waits_for_indexes: bool,
+    /// The earliest start of the next round.
+    due_at: Instant,
+    pauses: Pauses,
+    /// The error of the last round, and how many rounds in a row have failed.
+    failure: Option<(Report, u32)>,
+}
+
+struct RunningRound {
+    stream: StreamId,
+    tables: BTreeSet<TableName>,
+    /// Where the stream was last asked to stop.
+    stop_at: Option<SnapshotPosition>,
+    phase: Phase,
+    task: JoinSet<Result<bool, EarlyEnd>>,
+    outcome: Option<Result<bool, EarlyEnd>>,
+    requests: mpsc::Receiver<Advance>,
+    drain: CancellationToken,
+}
+
+enum Phase {
+    /// The task splits tables, or opens its view.
+    Preparing,
+    Requested(Advance),
+    /// With the stream's state once it has stopped.
+    Advancing(Advance, Option<Box<ReaderPause>>),
+    /// The stream is closed, and chunks are written.
+    Copying,
+}
+
+impl Rounds {
+    pub(super) fn new(ownership: &Ownership, copier: Copier, unfinished: Unfinished) -> Self {
+        let is_first_copy = ownership.copy.as_ref().is_some_and(|copy| copy.is_running);
+        Self {
+            copier: Arc::new(copier),
+            automatic: Vec::new(),
+            is_first_copy,
+            unfinished,
+            running: None,
+            waits_for_indexes: false,
+            due_at: Instant::now(),
+            pauses: PAUSES,
+            failure: None,
+        }
+    }
+
+    /// Whether the task's full copy still lacks rows or indexes.
+    pub(super) fn is_first_copy(&self) -> bool {
+        self.is_first_copy
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn is_unfinished(&self, table: &TableName) -> bool {
+        self.unfinished.contains_key(table)
+    }
+
+    /// Takes what was just read from the target. While chunks are written, that may already be outdated.
+    pub(super) fn set_unfinished(&mut self, unfinished: Unfinished) {
+        if self.copying().is_none() {
+            self.unfinished = unfinished;
+        }
+    }
+
+    pub(super) fn note_restarts(&mut self, table_defs: &[StoredTableDef]) {
+        let restart = |it: &StoredTableDef| Some((it.table.clone(), Coverage::Restart(it.restarts_copy?)));
+        self.unfinished.extend(table_defs.iter().filter_map(restart));
+    }
+
+    /// Whether the main stream must stay closed. Catch-up streams depend on it.
+    pub(super) fn stops_all_streams(&self) -> bool {
+        self.waits_for_indexes || self.copying().is_some_and(|round| round.stream == StreamId::MAIN)
+    }
+
+    /// The position that the stream must not pass.
+    pub(super) fn stop_at(&self, stream: StreamId) -> Option<&SnapshotPosition> {
+        self.running.as_ref().filter(|round| round.stream == stream)?.stop_at.as_ref()
+    }
+
+    pub(super) fn note_pause(&mut self, stream: StreamId, (position, reached): (SnapshotPosition, ReaderPause)) {
+        if let Some(Phase::Advancing(request, pause)) = self.phase_of(stream)
+            && request.position == position
+        {
+            *pause = Some(Box::new(reached));
+        }
+    }
+
+    /// The stream has ended. Its next run stops at the same position, and reports that again.
+    pub(super) fn forget_pause(&mut self, stream: StreamId) {
+        if let Some(Phase::Advancing(_, pause)) = self.phase_of(stream) {
+            *pause = None;
+        }
+    }
+
+    /// A sentence for `query-status`.
+    pub(super) fn progress_of(&self, table: &TableName) -> String {
+        match (self.copier.rows_of(table), &self.failure) {
+            (_, Some((error, _))) if self.copying().is_none() => format!("its copy is tried again: {error}"),
+            ((0, 0), _) => "it waits for its copy".to_owned(),
+            ((n_copied, n_all), _) => format!("{n_copied} of about {n_all} rows of {table} are copied"),
+        }
+    }
+
+    /// Waits for a request or the end of the round's task. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        let Some(round) = self.running.as_mut().filter(|it| it.outcome.is_none()) else {
+            return std::future::pending().await;
+        };
+        match round.requests.recv().await {
+            Some(request) => round.phase = Phase::Requested(request),
+            None => round.outcome = Some(round.join().await),
+        }
+    }
+
+    /// Stops the round's task, between two transactions if possible.
+    pub(super) async fn cancel(&mut self) {
+        if let Some(round) = self.running.as_mut().filter(|it| it.outcome.is_none()) {
+            round.drain.cancel();
+            round.outcome = timeout(GRACE, round.join()).await.ok();
+            round.task.shutdown().await;
+        }
+    }
+
+    fn copying(&self) -> Option<&RunningRound> {
+        self.running.as_ref().filter(|round| matches!(round.phase, Phase::Copying))
+    }
+
+    fn phase_of(&mut self, stream: StreamId) -> Option<&mut Phase> {
+        self.running.as_mut().filter(|round| round.stream == stream).map(|round| &mut round.phase)
+    }
+}
+
+impl RunningRound {
+    async fn join(&mut self) -> Result<bool, EarlyEnd> {
+        let panicked = || Err(Report::new(BUG, Retry::Backoff, "a round of the copy ended unexpectedly").into());
+        self.task.join_next().await.and_then(Result::ok).unwrap_or_else(panicked)
+    }
+}
+
+impl Streams {
+    /// Advances the running round, and determines which streams and tables have to wait.
+    pub(super) async fn steer_rounds(&mut self) -> Result<(), EarlyEnd> {
+        if self.rounds.is_first_copy || !self.rounds.unfinished.is_empty() {
+            self.begin_control().await?;
+        }
+        if let Some(round) = &self.rounds.running {
+            let has_tables = self.rounds.copying().is_some()
+                || round.tables.iter().any(|it| self.core.stream_of(it) == Some(round.stream));
+            if round.outcome.is_none() && has_tables {
+                self.advance_round().await?;
+            } else {
+                self.end_round().await?;
+            }
+        }
+        let Rounds { automatic, unfinished, .. } = &mut self.rounds;
+        for table in automatic.extract_if(.., |it| !unfinished.contains_key(it)) {
+            self.ddl_log.report(&[format!("{table}: the automatic copy is complete")]);
+        }
+        if self.rounds.is_first_copy { self.steer_first_copy().await } else { self.steer_table_copies().await }
+    }
+
+    /// Starts a round for the unfinished tables of one stream, if one is due.
+    pub(super) fn start_round(&mut self) {
+        let rounds = &self.rounds;
+        // The main stream stays open for a while if tables are on their way back to it.
+        let is_awaited = rounds.is_first_copy
+            && rounds.due_at.elapsed() < self.ownership.config.dump.max_view_age.max(GRACE)
+            && StreamId::CATCH_UP.iter().any(|it| self.running.get(*it).is_some());
+        if rounds.is_running() || !self.is_round_due() || is_awaited {
+            return;
+        }
+        let stream_of = |table| self.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy);
+        let Some((first, stream)) = rounds.unfinished.keys().find_map(|it| Some((it, stream_of(it)?))) else { return };
+        let mut tables =
+            BTreeSet::from_iter(rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned());
+        // After a failure the groups take turns, so that the error suspends only the one that causes it.
+        if rounds.failure.is_some() && !rounds.is_first_copy {
+            tables = &tables & &self.core.fk_group(std::slice::from_ref(first));
+        }
+        let (drain, (requests_tx, requests), mut task) =
+            (self.stop.drain.child_token(), mpsc::channel(1), JoinSet::new());
+        let round = RoundTask {
+            ownership: Arc::clone(&self.ownership),
+            copier: Arc::clone(&rounds.copier),
+            kind: if rounds.is_first_copy { RoundKind::Later } else { RoundKind::TableCopy },
+            tables: tables.clone(),
+            stop: Stop { drain: drain.clone(), kill: self.stop.kill.clone() },
+            requests: requests_tx,
+        };
+        task.spawn(Box::pin(round.run()).in_current_span());
+        self.rounds.running = Some(RunningRound {
+            stream,
+            tables,
+            stop_at: None,
+            phase: Phase::Preparing,
+            task,
+            outcome: None,
+            requests,
+            drain,
+        });
+    }
+
+    /// Ends the round if it writes chunks of these tables or their foreign-key groups.
+    pub(super) async fn end_round_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
+        let is_affected = |round: &RunningRound| !round.tables.is_disjoint(&self.core.fk_group(tables));
+        if self.rounds.copying().is_some_and(is_affected) { self.end_round().await } else { Ok(()) }
+    }
+
+    fn is_round_due(&self) -> bool {
+        self.copy.is_none() && self.rounds.due_at <= Instant::now()
+    }
+
+    async fn advance_round(&mut self) -> Result<(), EarlyEnd> {
+        let Some(round) = &mut self.rounds.running else { return Ok(()) };
+        let stream = round.stream;
+        match std::mem::replace(&mut round.phase, Phase::Preparing) {
+            Phase::Requested(request) => {
+                round.stop_at = Some(request.position.clone());
+                round.phase = Phase::Advancing(request, None);
+                self.send_stop_at(stream);
+            }
+            Phase::Advancing(request, Some(pause)) => {
+                let tables = round.tables.clone();
+                if request.is_view
+                    && let Some(permit) = self.close_at_view(stream, tables, &request.position, *pause).await?
+                    && let Some(round) = &mut self.rounds.running
+                {
+                    (round.phase, round.stop_at, round.tables) = (Phase::Copying, None, permit.tables.clone());
+                    // If the task has given up meanwhile, its end follows.
+                    drop(request.reply.send(permit));
+                }
+            }
+            phase @ (Phase::Preparing | Phase::Advancing(_, None) | Phase::Copying) => round.phase = phase,
+        }
+        Ok(())
+    }
+
+    fn send_stop_at(&mut self, stream: StreamId) {
+        if stream != StreamId::MAIN {
+            self.begin_lap(stream, 0);
+        }
+        if let Some(handle) = self.running.get(stream) {
+            handle.feed(Input::StopAt(self.rounds.stop_at(stream).cloned()));
+        }
+    }
+
+    /// Closes the stream, and stores its position: a change that it has skipped must never be read again, because the
+    /// next chunks contain it. Returns `None` if the stream is past the view. A source sends a transaction to replicas
+    /// shortly before views show it.
+    async fn close_at_view(
+        &mut self,
+        stream: StreamId,
+        mut tables: BTreeSet<TableName>,
+        view: &SnapshotPosition,
+        ReaderPause { point, resumed, .. }: ReaderPause,
+    ) -> Result<Option<Permit>, EarlyEnd> {
+        let newest = self.core.tables_of(stream).map(|row| row.progress.last()).chain(resumed.last()).max();
+        if !view.is_at(&point.source_uuid, &point.location) || newest > Some(point.number) {
+            return Ok(None);
+        }
+        if stream == StreamId::MAIN {
+            self.close_running().await?
+        } else {
+            drop(self.close_stream(stream).await?)
+        }
+        fail_point::pass("round-reached");
+        let (target, mut conn) = (Arc::clone(&self.ownership.target), self.control.connect().await?);
+        self.control
+            .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, self.config.slicing, &ReadPoint::default()))
+            .await?;
+        let (rows, closed) =
+            (stream::rows(&mut conn, &target, StreamId::COPY).await?, stream::rows(&mut conn, &target, stream).await?);
+        let _closed = conn.disconnect().await;
+        let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch))
+        else {
+            return Err(EarlyEnd::End(UnitEnd::Fenced));
+        };
+        start::store_point(&self.ownership, first, point).await?;
+        tables.retain(|table| self.core.stream_of(table) == Some(stream));
+        if stream != StreamId::MAIN {
+            self.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
+        }
+        fail_point::pass("round-stored");
+        Ok(Some(Permit { tables, rows }))
+    }
+
+    async fn close_running(&mut self) -> Result<(), EarlyEnd> {
+        for stream in self.running.ids() {
+            self.close_stream(stream).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the task, blocks its late commits, and only then reads which ranges are covered.
+    async fn end_round(&mut self) -> Result<(), EarlyEnd> {
+        self.rounds.cancel().await;
+        let Some(RunningRound { stream, tables, outcome, phase, .. }) = self.rounds.running.take() else {
+            return Ok(());
+        };
+        if matches!(phase, Phase::Copying) {
+            let target = &self.ownership.target;
+            self.control.write(&[stream::close(target, StreamId::COPY)]).await?;
+            self.rounds.unfinished = table_defs::load_unfinished(&mut self.control.connect().await?, target).await?;
+        } else {
+            self.send_stop_at(stream);
+        }
+        let rounds = &mut self.rounds;
+        rounds.due_at = Instant::now();
+        match outcome {
+            None | Some(Err(EarlyEnd::End(UnitEnd::Drained))) => {}
+            Some(Ok(true)) => (rounds.pauses, rounds.failure) = (PAUSES, None),
+            Some(Ok(false)) => rounds.due_at += rounds.pauses.after_failure(),
+            Some(Err(EarlyEnd::End(UnitEnd::Failed(failure)))) => {
+                Box::pin(self.on_round_failure(Vec::from_iter(tables), failure.report)).await?
+            }
+            Some(Err(end)) => return Err(end),
+        }
+        Ok(())
+    }
+
+    /// An error of the full copy pauses the subtask. One of a table copy suspends only its tables.
+    async fn on_round_failure(&mut self, mut tables: Vec<TableName>, mut error: Report) -> Result<(), EarlyEnd> {
+        let rounds = &mut self.rounds;
+        let n_failures = rounds.failure.take().map_or(1, |(_, n)| n.saturating_add(1));
+        if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
+            return Err(error.into());
+        }
+        warn!(%error, n_failures, "a round of the copy has failed");
+        let n_tries = if self.config.merges.is_sharded { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
+        if error.retry == Retry::Backoff || n_failures < n_tries {
+            rounds.failure = Some((error, n_failures));
+            rounds.due_at += rounds.pauses.after_failure();
+            return Ok(());
+        }
+        rounds.pauses = PAUSES;
+        tables.retain(|it| rounds.is_unfinished(it) && self.core.row(it).is_none_or(TableStream::is_on_its_way));
+        warn!(tables = log_field::list(&tables), "tables are suspended");
+        error.workaround = error.workaround.replace("`resume-task`", "`table resume`");
+        self.suspend(&tables, Vec::new(), |row| row.reason.state = TableState::Refused(Box::new(error.clone()))).await
+    }
+
+    /// Lets DDL and replication wait for deferred indexes where they must, and ends the full copy.
+    async fn steer_first_copy(&mut self) -> Result<(), EarlyEnd> {
+        let copier = Arc::clone(&self.rounds.copier);
+        let are_built = copier.indexes().are_built()?;
+        self.rounds.waits_for_indexes = copier.blocks_replication();
+        if self.rounds.waits_for_indexes {
+            self.close_running().await?;
+        }
+        for stream in self.running.ids() {
+            if let Some(Blocked::Indexes(table)) = self.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
+                && copier.indexes().build_now(table)
+            {
+                self.close_stream(stream).await?;
+            }
+        }
+        if self.rounds.unfinished.is_empty() && !self.rounds.is_running() {
+            copier.indexes().build_all();
+            if are_built {
+                // The streams have cached target definitions without the indexes.
+                self.close_running().await?;
+                copier.end_reports().await;
+                (self.rounds.is_first_copy, self.rounds.waits_for_indexes) = (false, false);
+                info!("full copy complete");
+            }
+        }
+        Ok(())
+    }
+
+    /// Unfinished tables have a stream only on the way to their round, because its other tables cannot return meanwhile.
+    async fn steer_table_copies(&mut self) -> Result<(), EarlyEnd> {
+        let unfinished = &self.rounds.unfinished;
+        let is_stale = |table: &&TableName| {
+            unfinished[*table] == Coverage::Restart(Restart::Stale)
+                && self.core.row(table).is_none_or(TableStream::is_on_its_way)
+        };
+        let stale = Vec::from_iter(unfinished.keys().filter(is_stale).cloned());
+        let must_wait = self.rounds.copying().is_some() || !(self.rounds.is_running() || self.is_round_due());
+        let held = BTreeSet::from_iter(unfinished.keys().filter(|_| must_wait).cloned());
+        let applied = Vec::from_iter(
+            held.iter().filter(|it| self.core.stream_of(it).is_some_and(|it| it != StreamId::MAIN)).cloned(),
+        );
+        self.core.hold_for_round(held);
+        if !stale.is_empty() {
+            let begin_again = |row: &mut TableStream| {
+                row.reason.state = TableState::Copy { can_resume: false, is_added: false, is_repair: false };
+                row.reason.rows = TargetRows::Partial;
+            };
+            self.suspend(&stale, Vec::new(), begin_again).await?;
+        }
+        if applied.is_empty() { Ok(()) } else { self.suspend(&applied, Vec::new(), |_| {}).await }
+    }
+}

@@ -1,0 +1,86 @@
+//! The task of one round: asks for its stream to catch up, opens a view, asks for the stream to stop there, and copies.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_copy::{Copier, Round, RoundKind, View};
+use dm_copy_plan::position::SnapshotPosition;
+use dm_fence::ProgressRow;
+use dm_model::TableName;
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    fail_point,
+    ownership::Ownership,
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, timeout},
+};
+use tracing::info;
+
+/// The stream is near enough for a view once it reaches the end of the binlog this fast, or after so many attempts.
+const NEAR: Duration = Duration::from_secs(1);
+const MAX_CATCH_UPS: u32 = 5;
+/// Even with a very short `max-view-age`, opening a view and reaching it may each take this long.
+const MIN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Asks for the round's stream to stop at `position`. The reply is dropped if it stops there without being closed.
+pub(super) struct Advance {
+    pub(super) position: SnapshotPosition,
+    pub(super) is_view: bool,
+    pub(super) reply: oneshot::Sender<Permit>,
+}
+
+/// The tables whose stored position is the view's, and the progress rows through which their chunks are written.
+pub(super) struct Permit {
+    pub(super) tables: BTreeSet<TableName>,
+    pub(super) rows: Vec<ProgressRow>,
+}
+
+pub(super) struct RoundTask {
+    pub(super) ownership: Arc<Ownership>,
+    pub(super) copier: Arc<Copier>,
+    pub(super) kind: RoundKind,
+    pub(super) tables: BTreeSet<TableName>,
+    pub(super) stop: Stop,
+    pub(super) requests: mpsc::Sender<Advance>,
+}
+
+impl RoundTask {
+    /// Returns whether the copy has advanced.
+    pub(super) async fn run(self) -> Result<bool, EarlyEnd> {
+        let mut round = Round::new(&self.copier, &self.ownership, &self.stop, self.kind)?;
+        let reached = self.stop.drain.run_until_cancelled(Box::pin(self.reach_view(&mut round))).await;
+        let Some((view, Permit { tables, rows })) = reached.ok_or(EarlyEnd::End(UnitEnd::Drained))?? else {
+            info!("replication has not reached the view exactly and in time; the copy needs another one");
+            return Ok(false);
+        };
+        let copied = Box::pin(round.copy(view, &tables, rows)).await;
+        fail_point::pass("round-end");
+        copied
+    }
+
+    async fn reach_view(&self, round: &mut Round<'_>) -> Result<Option<(View, Permit)>, EarlyEnd> {
+        round.split_unplanned(&self.tables).await?;
+        let source = &self.ownership.source;
+        for _ in 0..MAX_CATCH_UPS {
+            let (since, location) = (Instant::now(), source.end_of_log().await?);
+            self.advance(SnapshotPosition { server: source.facts.server_uuid.clone(), location }, false).await;
+            if since.elapsed() <= NEAR {
+                break;
+            }
+        }
+        // The stream stands still meanwhile, so that it cannot pass the view.
+        let patience = self.ownership.config.dump.max_view_age.max(MIN_PATIENCE);
+        let Ok(view) = timeout(patience, round.open_view(Some(&self.tables))).await else { return Ok(None) };
+        let view = view?;
+        fail_point::pass("round-view");
+        let permit = timeout(patience, self.advance(view.position.clone(), true)).await;
+        Ok(permit.ok().flatten().map(|permit| (view, permit)))
+    }
+
+    async fn advance(&self, position: SnapshotPosition, is_view: bool) -> Option<Permit> {
+        let (reply, permit) = oneshot::channel();
+        self.requests.send(Advance { position, is_view, reply }).await.ok()?;
+        permit.await.ok()
+    }
+}

@@ -1,0 +1,144 @@
+//! Prepares one table's target for a table copy: deletes its old rows, and gives it the source's definition.
+//!
+//! The target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or `Unmarked`. `now` is
+//! the source's definition, and `there` the target's.
+
+use dm_copy::View;
+use dm_ddl::table::Table;
+use dm_fence::{ReadPoint, TableProgress};
+use dm_model::{
+    TableName,
+    error::{Chain, Retry},
+};
+use dm_mysql::error_number;
+use dm_replication::{
+    table_copy::{Error, Fit, Method, TargetKind, mark_condition},
+    table_stream::TargetRows,
+};
+use dm_row::{literal::Dialect, mapping::Mapping};
+use dm_store::fence::SqlWrite;
+use dm_subtask::{end::EarlyEnd, target::writer::WriteRefusal};
+use tracing::{info, warn};
+
+use super::{CopyJob, TableCopyPlan, failed};
+
+const ROWS_PER_DELETE: u64 = 10_000;
+
+impl CopyJob {
+    pub(super) async fn prepare_target(
+        &self,
+        plan: &TableCopyPlan,
+        view: &View,
+        point: &ReadPoint,
+    ) -> Result<(), EarlyEnd> {
+        let (table, target) = (&plan.due.row.table, &plan.due.target);
+        info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
+        self.notify(format!("it removes old rows of {table} from the target"));
+        let mut row = plan.due.row.clone();
+        row.progress = TableProgress::at(point.clone());
+        // What a retry will find if this attempt is interrupted.
+        row.reason.rows = match plan.method {
+            Method::Refill => TargetRows::Partial,
+            Method::Insert => TargetRows::None,
+            Method::Overwrite | Method::Repair => TargetRows::Keys,
+            Method::Leave | Method::Resume => {
+                warn!(%table, "the table is gone from the source: the target keeps the rows that it has");
+                return Ok(());
+            }
+        };
+        // If the source has dropped the table, only remove its target table, or its rows from a merged one.
+        let Some(now) = plan.table_def() else {
+            self.write(&[self.put(&row)]).await?;
+            if plan.kind == TargetKind::Own {
+                self.drop_target(plan).await?;
+            } else {
+                self.delete_rows(plan).await?;
+            }
+            return Ok(());
+        };
+        let there = view.ensure_target(&self.ownership, table, &target.table).await?;
+        if plan.kind != TargetKind::Own {
+            // Fail before deleting anything if the shard's columns cannot be mapped to the merged table.
+            self.check_mapping(plan, &now, &there)?;
+        }
+        self.write(&[self.put(&row)]).await?;
+        self.delete_rows(plan).await?;
+        if plan.kind == TargetKind::Own {
+            Box::pin(self.fit(plan, &now, &there)).await?;
+            view.ensure_target(&self.ownership, table, &target.table).await?;
+        }
+        // A later attempt alters the target starting from this table definition.
+        self.write(&self.put_table_def(plan, point)).await.map(drop)
+    }
+
+    fn check_mapping(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
+        let spec = plan.due.spec(&self.config, now, there);
+        let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
+        let refused =
+            |error| Error::Rows { table: spec.source.clone(), why: Chain(&error).to_string(), retry: Retry::Never };
+        mapping.map(drop).map_err(refused).map_err(failed)
+    }
+
+    /// Deletes the table's old rows in chunks. `Unmarked` rows cannot be distinguished from those of other shards, so
+    /// they stay. `extracted` are the marking columns, which hold the source, database or table name.
+    async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
+        let target = &plan.due.target;
+        let condition = match plan.kind {
+            TargetKind::Unmarked => return Ok(()),
+            _ if plan.method == Method::Repair => return Ok(()),
+            TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
+            TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
+        };
+        // The target may have rejected a transaction as too large, so each rejection reduces the size to a quarter.
+        let limit = ROWS_PER_DELETE >> (2 * self.order.n_refusals);
+        let statements = [SqlWrite::new(format!("DELETE FROM {} WHERE {condition} LIMIT {limit}", target.table))];
+        while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first() != Some(&0) {}
+        Ok(())
+    }
+
+    /// Alters the target table to match the source's definition. If the target rejects that during a `Refill`, a table
+    /// without columns or indexes of its own is dropped, to be created again.
+    async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
+        let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
+        // TiDB refuses many combinations of clauses.
+        let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
+        let changes: Vec<String> = fit.clauses(there).chunks(n_together).map(|clauses| clauses.join(", ")).collect();
+        for change in changes.into_iter().chain(fit.partition_clause(there)) {
+            match self.ddl(target, format!("ALTER TABLE {target} {change}")).await {
+                Ok(()) => {}
+                Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
+                Err(WriteRefusal::Data { .. }) if plan.method == Method::Refill && fit.is_plain(there) => {
+                    return self.drop_target(plan).await;
+                }
+                Err(WriteRefusal::Data { number, message }) => {
+                    let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
+                    return Err(failed(Error::TableDef { table, target: target.clone(), why }));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
+        let target = &plan.due.target.table;
+        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
+    }
+
+    async fn ddl(&self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
+        info!(%statement, "the target is changed for a table's copy");
+        Box::pin(self.writer.lock().await.ddl(target, statement)).await
+    }
+}
+
+/// Converts a refused write to an error. In a merged table it is retried: a row may be moving between shards, or the
+/// lock may have changed the definition.
+fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> EarlyEnd {
+    match refusal {
+        WriteRefusal::EarlyEnd(early_end) => early_end,
+        WriteRefusal::Data { number, message } => {
+            let may_pass = plan.kind != TargetKind::Own || error_number::is_too_large(number);
+            let retry = if may_pass { Retry::Backoff } else { Retry::Never };
+            failed(Error::Rows { table: plan.due.row.table.clone(), why: format!("error {number}{message}"), retry })
+        }
+    }
+}
