@@ -43,6 +43,8 @@ pub enum Part {
     Copy,
     /// The same with 30 ms to the target.
     CopyFar,
+    /// Production profile: a copy in rounds under writes, and the source's history list.
+    Rounds,
     /// Production profile: catching up with a backlog.
     Replication,
     /// The same with 30 ms to the target.
@@ -51,6 +53,12 @@ pub enum Part {
     Lag,
     /// Production profile: the CPU time and the lag that the relay log adds.
     Relay,
+    /// Production profile: the time to a valid target over that of the copy, near and far.
+    Proof,
+    /// The same with 1,000 tables of one row.
+    ProofTables,
+    /// Production profile: the latency of an application during validation's first round.
+    ProofLoad,
     /// Catching up on four tables, target at `innodb_flush_log_at_trx_commit=1`.
     Sync1,
     /// The same at 2.
@@ -160,8 +168,12 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::ReplicationFar => {
                 production::run(Case::Replication(Distance::Far), options, out, &mut verdicts).await?
             }
+            Part::Rounds => production::run(Case::Rounds, options, out, &mut verdicts).await?,
             Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
             Part::Relay => Box::pin(production::relay::run(options, out, &mut verdicts)).await?,
+            Part::Proof => Box::pin(production::proof::large_tables(options, out, &mut verdicts)).await?,
+            Part::ProofTables => Box::pin(production::proof::small_tables(options, out, &mut verdicts)).await?,
+            Part::ProofLoad => Box::pin(production::proof::under_load(options, out, &mut verdicts)).await?,
             Part::Sync1 => sync::run(options, &data, Load::Four, 1, out, &mut verdicts).await?,
             Part::Sync2 => sync::run(options, &data, Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, Load::Hot, 1, out, &mut verdicts).await?,

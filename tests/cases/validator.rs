@@ -4,6 +4,8 @@
 mod fixture;
 #[path = "validator/intended.rs"]
 mod intended;
+#[path = "validator/pace.rs"]
+mod pace;
 #[path = "validator/recovery.rs"]
 mod recovery;
 #[path = "validator/scanner.rs"]

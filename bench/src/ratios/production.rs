@@ -10,8 +10,10 @@ mod contest;
 mod copy;
 mod distance;
 mod lag;
+pub mod proof;
 pub mod relay;
 mod replication;
+mod rounds;
 mod servers;
 mod spirit;
 
@@ -33,6 +35,7 @@ pub enum Case {
     Copy(Distance),
     Replication(Distance),
     Lag,
+    Rounds,
 }
 
 /// Runs one case, and stores its results for [`chart`].
@@ -45,6 +48,7 @@ pub async fn run(case: Case, options: &Options, out: &mut dyn Write, verdicts: &
     match case {
         Case::Copy(distance) => Box::pin(copy::run(&mut contest, distance)).await,
         Case::Replication(distance) => Box::pin(replication::run(&mut contest, distance)).await,
+        Case::Rounds => Box::pin(rounds::run(&mut contest)).await,
         Case::Lag => Box::pin(lag::run(&mut contest)).await,
     }
 }

@@ -42,12 +42,26 @@ impl Subtask {
         instance: &str,
         sections: &str,
     ) -> Result<Self> {
+        Self::start_validated(program, (source, target), (mode, "none"), instance, sections)
+    }
+
+    /// As [`Self::start_program`], with a validator in the mode `validation`.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn start_validated(
+        program: &Path,
+        (source, target): (u16, u16),
+        (mode, validation): (&str, &str),
+        instance: &str,
+        sections: &str,
+    ) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
         let head = config_text::task_head("bench", mode, &config_text::database(target));
         let task = format!(
             "{head}block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
              mysql-instances:\n  - {{source-id: one, block-allow-list: only, validator-config-name: v{instance}}}\n\
-             validators: {{v: {{mode: none}}}}\n{sections}",
+             validators: {{v: {{mode: {validation}}}}}\n{sections}",
         );
         let from = config_text::source("one", &config_text::database(source), false);
         fs::write(folder.path().join("task.yaml"), task).context("write the task")?;

@@ -15,6 +15,8 @@ const LAGGING_REPLICA: Rate = Rate { rows: 10, bytes: 64 << 10 };
 const N_SAMPLES: usize = 6;
 /// A server that cannot be measured for this long counts as overloaded.
 const GRACE: Duration = Duration::from_secs(15);
+/// A server has headroom up to this fraction of its limit. The limit marks overload, and latency rises long before.
+const HEADROOM_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone)]
 pub(crate) struct BackOff {
@@ -62,6 +64,11 @@ impl BackOff {
         is_overloaded.then_some(if is_replica { LAGGING_REPLICA } else { BUSY_SOURCE })
     }
 
+    /// Whether the server is known to be far below its limit.
+    pub(crate) fn has_headroom(&self) -> bool {
+        self.failure.is_none() && self.value().is_some_and(|value| value <= self.limit / HEADROOM_DIVISOR)
+    }
+
     fn value(&self) -> Option<u64> {
         let mut sorted = Vec::from(self.samples.clone());
         sorted.sort_unstable();
@@ -87,6 +94,17 @@ mod tests {
     fn spikes_and_dips_are_ignored() {
         assert_eq!(run(Measure::ThreadsRunning, "159155111"), ".........");
         assert_eq!(run(Measure::ThreadsRunning, "1991199111111"), "..#########..");
+    }
+
+    #[test]
+    fn headroom_needs_a_measurement_far_below_the_limit() {
+        let mut back_off = BackOff::new(Measure::ThreadsRunning, 25);
+        assert!(!back_off.has_headroom());
+        for (sample, expected) in [(Some(6), true), (None, false), (Some(7), true), (Some(7), false), (Some(0), false)]
+        {
+            back_off.record(Duration::ZERO, sample.ok_or_else(String::new));
+            assert_eq!(back_off.has_headroom(), expected, "{back_off:?}");
+        }
     }
 
     #[test]

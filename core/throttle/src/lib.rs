@@ -1,4 +1,4 @@
-//! Enforces the `throttle` section of one subtask: its rate limits, and the back-off of its full copy.
+//! Enforces the `throttle` section of one subtask: its rate limits, its copy's back-off, and validation's [`Headroom`].
 //!
 //! `bucket` and `back_off` are the pure rules. A [`Limiter`] makes callers wait, and `monitor` measures the servers.
 //! Nothing here fails: a server that cannot be measured slows the copy down, and the status says why.
@@ -14,6 +14,7 @@
 
 mod back_off;
 mod bucket;
+mod headroom;
 mod limiter;
 mod monitor;
 
@@ -23,8 +24,11 @@ use dm_config::{db::DbConfig, task::throttle};
 use dm_insight::throttle::{Gauge, Work};
 use tokio::time::sleep;
 
-pub use self::limiter::{Limiter, Pacer};
 use self::monitor::Monitor;
+pub use self::{
+    headroom::Headroom,
+    limiter::{Limiter, Pacer},
+};
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -35,6 +39,7 @@ pub struct Throttle {
     pub copy: Limiter,
     pub replication: Limiter,
     pub validation: Limiter,
+    pub headroom: Headroom,
 }
 
 impl Throttle {
@@ -57,6 +62,7 @@ impl Throttle {
         for (_, limiter, rate) in limiters {
             limiter.set_rate(rate);
         }
+        self.headroom.0.send_replace(Some(settings.clone()));
         let mut monitor = Monitor::new(settings, source, target, &self.copy);
         loop {
             let mut gauges = monitor.measure().await;

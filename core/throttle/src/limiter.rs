@@ -86,7 +86,7 @@ impl Limiter {
         self.configure(|state| state.is_lifted = is_lifted);
     }
 
-    /// Registers a reader of the copy.
+    /// Registers a reader of the source.
     pub fn pacer(&self) -> Pacer<'_> {
         self.0.has_new_pacer.store(true, Relaxed);
         Pacer { limiter: self, _registered: Counted::new(&self.0.n_pacers) }
@@ -148,7 +148,7 @@ fn stricter(one: u64, other: u64) -> u64 {
     if one == 0 || other == 0 { one.max(other) } else { one.min(other) }
 }
 
-/// One reader of the copy. While it exists, the servers are measured, and its thread in the source is not counted as load.
+/// One reader, whose thread in the source is not counted as load. While the copy has one, the servers are measured.
 #[derive(Debug)]
 pub struct Pacer<'a> {
     limiter: &'a Limiter,

@@ -29,25 +29,22 @@ pub(crate) struct Monitor<'a> {
     warned_at: Option<Instant>,
 }
 
-struct Server {
+#[derive(Debug)]
+pub(crate) struct Server {
     connector: Connector,
     probe: Option<LoadProbe>,
-    back_off: BackOff,
+    pub(crate) back_off: BackOff,
 }
 
 impl<'a> Monitor<'a> {
     pub(crate) fn new(settings: &Throttle, source: Option<&DbConfig>, target: &DbConfig, copy: &'a Limiter) -> Self {
-        let replicas = settings.replicas.iter().map(|it| {
-            let db = DbConfig { host: it.host.clone(), port: it.port, session: [].into(), ..target.clone() };
-            (db, Measure::ReplicaLag(it.to_string()), settings.max_replica_lag_seconds)
-        });
-        let source = source.map(|db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
-        let servers = replicas.chain(source).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| Server {
-            connector: Connector::new(&db, Purpose::Check),
-            probe: None,
-            back_off: BackOff::new(measure, limit),
-        });
-        Self { copy, servers: servers.collect(), origin: Instant::now(), copied_at: None, warned_at: None }
+        Self {
+            copy,
+            servers: Server::all(settings, source.as_slice(), target),
+            origin: Instant::now(),
+            copied_at: None,
+            warned_at: None,
+        }
     }
 
     /// Takes one sample of each server. Returns nothing unless rows are being copied.
@@ -71,13 +68,29 @@ impl<'a> Monitor<'a> {
 }
 
 impl Server {
+    /// The servers that have a threshold.
+    pub(crate) fn all(settings: &Throttle, sources: &[&DbConfig], target: &DbConfig) -> Vec<Self> {
+        let replicas = settings.replicas.iter().map(|it| {
+            let db = DbConfig { host: it.host.clone(), port: it.port, session: [].into(), ..target.clone() };
+            (db, Measure::ReplicaLag(it.to_string()), settings.max_replica_lag_seconds)
+        });
+        let sources = sources.iter().map(|&db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
+        let servers = replicas.chain(sources).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| Self {
+            connector: Connector::new(&db, Purpose::Check),
+            probe: None,
+            back_off: BackOff::new(measure, limit),
+        });
+        servers.collect()
+    }
+
     fn reset(&mut self) {
         self.probe = None;
         self.back_off.reset();
     }
 
-    async fn measure(&mut self, copy: &Limiter, origin: Instant) -> Gauge {
-        let sample = match timeout(SAMPLE_LIMIT, Box::pin(self.sample(copy))).await {
+    /// The readers of `own` do not count as load.
+    pub(crate) async fn measure(&mut self, own: &Limiter, origin: Instant) -> Gauge {
+        let sample = match timeout(SAMPLE_LIMIT, Box::pin(self.sample(own))).await {
             Ok(Ok(measurement)) => measurement.map_err(str::to_owned),
             Ok(Err(error)) => Err(root_cause(&error)),
             Err(_) => Err("it does not answer".to_owned()),
@@ -86,14 +99,14 @@ impl Server {
     }
 
     /// An error or a cancellation drops the connection.
-    async fn sample(&mut self, copy: &Limiter) -> dm_mysql::Result<Measurement> {
+    async fn sample(&mut self, own: &Limiter) -> dm_mysql::Result<Measurement> {
         let mut probe = match self.probe.take() {
             Some(probe) => probe,
             None => LoadProbe::connect(&self.connector).await?,
         };
         let measurement = if self.back_off.measure == Measure::ThreadsRunning {
-            let n_before = copy.n_reading();
-            Ok(probe.threads_running().await?.saturating_sub(n_before.max(copy.n_reading())))
+            let n_before = own.n_reading();
+            Ok(probe.threads_running().await?.saturating_sub(n_before.max(own.n_reading())))
         } else {
             probe.replica_lag_seconds().await?
         };

@@ -45,6 +45,10 @@ impl Found {
         self.sample.clone_from(&row.bytes);
     }
 
+    pub fn n_rows(&self) -> u64 {
+        self.n_rows
+    }
+
     pub fn is_absent(&self) -> bool {
         self.n_rows == 0
     }

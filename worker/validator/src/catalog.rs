@@ -16,6 +16,7 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::TableName;
+use dm_mysql::ServerFacts;
 use dm_projection::Projection;
 use dm_rules::{EventName, event_filter::FilterDecision, reachability::Reachability};
 use dm_store::fence::kept_rows;
@@ -168,31 +169,33 @@ impl Entry {
         subtask: &Subtask,
         servers: &mut Servers,
     ) -> Result<Planned> {
-        let mut sources = Vec::new();
-        for Shard { source_idx, name, extracted, projection, .. } in &shards {
-            match definition(servers.sources.get(*source_idx).await?, name).await?.ok_or(Error::Stale)? {
-                Ok(table_def) => sources.push(ComparisonSide {
-                    name: name.clone(),
-                    table_def,
-                    extracted: extracted.clone(),
-                    projection: projection.clone(),
-                    is_tidb: false,
-                }),
-                Err(state) => return Ok(Err(state)),
-            }
+        let mut creates = Vec::new();
+        for Shard { source_idx, name, .. } in &shards {
+            creates.push(servers.sources.get(*source_idx).await?.create_table(name).await?.ok_or(Error::Stale)?);
         }
-        let (name, is_tidb) = (self.shard.target.clone(), servers.target.facts().is_tidb);
-        let missing = || Err(TableState::Different("the target has no such table".to_owned()));
-        let table_def = definition(&mut servers.target, &name).await?.unwrap_or_else(missing);
-        Ok(table_def.and_then(|table_def| {
-            let (extracted, projection) = Default::default();
-            let plan =
-                TablePlan::new(scope, &sources, &ComparisonSide { name, table_def, extracted, projection, is_tidb });
-            let mut plan =
-                plan.ok_or_else(|| TableState::NotCompared("the tables have no column in common".to_owned()))?;
-            plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();
-            Ok(Arc::new(Comparison { entry: Arc::clone(self), shards, plan }))
-        }))
+        let of_target = servers.target.create_table(&self.shard.target).await?;
+        Ok(self.plan_from(scope, (shards, &creates), (servers.target.facts(), of_target.as_deref()), subtask))
+    }
+
+    /// The plan for these CREATE TABLE statements: one for each shard, and the target's if it has the table.
+    pub(crate) fn plan_from(
+        self: &Arc<Self>,
+        scope: Scope,
+        (shards, creates): (Vec<Shard>, &[String]),
+        (target, of_target): (&ServerFacts, Option<&str>),
+        subtask: &Subtask,
+    ) -> Planned {
+        let mut sources = Vec::new();
+        for (Shard { name, extracted, projection, .. }, sql) in shards.iter().cloned().zip(creates) {
+            sources.push(ComparisonSide { table_def: parse(&name, sql)?, name, extracted, projection, is_tidb: false });
+        }
+        let (name, is_tidb) = (self.shard.target.clone(), target.is_tidb);
+        let sql = of_target.ok_or_else(|| TableState::Different("the target has no such table".to_owned()))?;
+        let (table_def, (extracted, projection)) = (parse(&name, sql)?, Default::default());
+        let plan = TablePlan::new(scope, &sources, &ComparisonSide { name, table_def, extracted, projection, is_tidb });
+        let mut plan = plan.ok_or_else(|| TableState::NotCompared("the tables have no column in common".to_owned()))?;
+        plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();
+        Ok(Arc::new(Comparison { entry: Arc::clone(self), shards, plan }))
     }
 }
 
@@ -216,11 +219,15 @@ pub(crate) async fn definition(
     server: &mut Connection,
     name: &TableName,
 ) -> Result<Option<std::result::Result<Table, TableState>>> {
-    Ok(server.create_table(name).await?.map(|sql| match parse_create(&sql, SqlMode::default()) {
+    Ok(server.create_table(name).await?.map(|sql| parse(name, &sql)))
+}
+
+fn parse(name: &TableName, sql: &str) -> std::result::Result<Table, TableState> {
+    match parse_create(sql, SqlMode::default()) {
         // Table options do not matter here, and some are counters.
         Ok((_, _, table)) => Ok(Table { tail: String::new(), ..table }),
         Err(error) => Err(TableState::NotCompared(format!("cannot parse the definition of {name}: {error}"))),
-    }))
+    }
 }
 
 /// The target tables, in lower case, for which replication has left out a DDL that removes rows.

@@ -11,6 +11,7 @@ use std::{
 
 use dm_model::{Location, TableName};
 use dm_store::validation::ValidationStore;
+use futures::future::try_join_all;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::{Instant, sleep, timeout},
@@ -91,11 +92,34 @@ impl Context {
         Sources::new(Arc::clone(&self.subtask), Arc::clone(&self.uuids))
     }
 
+    /// Logs in to the target for all lanes at once, because a login takes a dozen round trips.
+    pub(crate) async fn connect_ahead(&self) -> Result<()> {
+        let all = try_join_all((0..self.subtask.parallelism()).map(|_| Servers::connect(self.new_sources()))).await?;
+        all.into_iter().for_each(|servers| self.keep(servers));
+        Ok(())
+    }
+
+    /// Idle connections, or new ones.
+    pub(crate) async fn servers(&self) -> Result<Servers> {
+        self.close_idle_connections();
+        let idle = self.shared().idle.pop();
+        match idle {
+            Some((_, servers)) => Ok(servers),
+            None => Servers::connect(self.new_sources()).await,
+        }
+    }
+
+    /// Keeps connections for reuse.
+    pub(crate) fn keep(&self, mut servers: Servers) {
+        let _of_no_turn = servers.take_latency();
+        self.shared().idle.push((Instant::now(), servers));
+    }
+
     /// Waits until the budget and replication's lag allow another piece of a scan.
     pub(crate) async fn scan_lane(&self) -> Result<Lane<'_>> {
         let permit = self.lanes.acquire().await.ok();
         let mut lane = self.lane(&self.scan_pace, permit).await?;
-        if !self.scan_pace.is_unlimited() && self.shared().caught_up_at.is_none_or(|at| at.elapsed() > MAX_LAG) {
+        if self.scan_pace.has_budget() && self.shared().caught_up_at.is_none_or(|at| at.elapsed() > MAX_LAG) {
             lane.await_replication(OWN).await?;
         }
         Ok(lane)
@@ -124,11 +148,7 @@ impl Context {
     async fn lane<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Lane<'a>> {
         self.subtask.limiter.ready().await;
         let turn = pace.turn().await;
-        let idle = self.shared().idle.pop();
-        let servers = match idle {
-            Some((_, servers)) => servers,
-            None => Servers::connect(self.new_sources()).await?,
-        };
+        let servers = self.servers().await?;
         Ok(Lane { context: self, servers, turn, _permit: permit })
     }
 
@@ -177,8 +197,9 @@ impl Context {
 
 impl Lane<'_> {
     /// Keeps the connections for reuse. A lane that is merely dropped closes them.
-    pub(crate) fn release(self) {
-        self.context.shared().idle.push((Instant::now(), self.servers));
+    pub(crate) fn release(mut self) {
+        self.turn.discount(self.servers.take_latency());
+        self.context.keep(self.servers);
     }
 
     pub(crate) async fn pause(&mut self) {
@@ -191,6 +212,7 @@ impl Lane<'_> {
         if !self.context.subtask.is_replicating() {
             return Ok(Location::default());
         }
+        self.turn.discount(self.servers.take_latency());
         let (began, context) = (Instant::now(), self.context);
         let source = self.servers.sources.get(source_idx).await?;
         let waiting = async {
@@ -206,6 +228,7 @@ impl Lane<'_> {
         };
         let end = Box::pin(waiting).await;
         self.turn.discount(began.elapsed());
+        let _included = self.servers.take_latency();
         if source_idx == OWN && end.is_ok() {
             context.shared().caught_up_at = Some(Instant::now());
         }

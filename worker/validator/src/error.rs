@@ -55,6 +55,11 @@ impl Error {
         (is_query && source.retry() == Retry::Never).then(|| format!("in the {server}: {}", Chain(&**source)))
     }
 
+    /// Whether `max_connections`, `max_user_connections` or a limit of the account is reached.
+    pub(crate) fn is_connection_limit(&self) -> bool {
+        matches!(self, Self::Database { source, .. } if matches!(source.number(), Some(1040 | 1203 | 1226)))
+    }
+
     pub(crate) fn to_report(&self) -> Report {
         Report::of(self, Retry::Backoff)
     }

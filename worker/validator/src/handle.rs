@@ -50,6 +50,8 @@ pub struct Inbox {
     pub(crate) status: watch::Sender<Status>,
     /// A cutover waits for the validator.
     pub(crate) is_urgent: watch::Sender<bool>,
+    /// A server has refused a connection, so later sessions do not use headroom, which takes more of them.
+    pub(crate) lacks_connections: bool,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +93,7 @@ impl Handle {
             requests,
             status,
             is_urgent,
+            lacks_connections: false,
         };
         (Self { progress: progress_tx, requests: requests_tx, status: status_rx, is_urgent: is_urgent_rx }, inbox)
     }

@@ -9,7 +9,10 @@ use dm_model::{Location, TableName};
 use dm_runtime::Tasks;
 use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState, TargetPosition};
 use futures::FutureExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -24,6 +27,7 @@ pub(crate) type JobId = u64;
 #[derive(Clone)]
 pub(crate) struct Job {
     pub(crate) id: JobId,
+    pub(crate) began_at: Instant,
     pub(crate) context: Arc<Context>,
     pub(crate) events: mpsc::Sender<(JobId, Event)>,
 }
@@ -43,6 +47,8 @@ pub(crate) enum Event {
         state: TableState,
         notes: Vec<String>,
     },
+    /// The tables of a bundle in which no row differs.
+    Equal(Vec<EqualTable>),
     /// Changes of these tables were not compared.
     Skipped(Vec<TableName>),
     Altered(Ddl),
@@ -60,6 +66,12 @@ pub(crate) enum Event {
         changes: BTreeSet<Ddl>,
     },
     Ended(Result<()>),
+}
+
+pub(crate) struct EqualTable {
+    pub(crate) table: TableName,
+    pub(crate) n_rows: u64,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Job {

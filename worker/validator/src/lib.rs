@@ -15,8 +15,10 @@ mod context;
 mod error;
 mod follower;
 mod handle;
+mod headroom;
 mod hold;
 mod job;
+mod latency;
 mod pace;
 mod repair;
 mod scan;
@@ -48,7 +50,6 @@ const MAX_ATTEMPTS: u32 = 5;
 
 /// Validates beside replication until the future is dropped. Every failure is shown in the status and retried.
 pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
-    inbox.replication_started().await;
     let (subtask, mut pauses) = (Arc::new(subtask), PAUSES);
     loop {
         let began = Instant::now();
@@ -91,7 +92,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         Ok::<_, Error>(epoch)
     };
     let epoch = Box::pin(prepare).await.map_err(|error| error.to_report())?;
-    let (others, limiter) = Default::default();
+    let (others, limiter, headroom) = Default::default();
     let subtask = Subtask {
         config,
         peers,
@@ -100,6 +101,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         replication: Replication::Idle,
         relay: dm_relay::Relay::default(),
         limiter,
+        headroom,
     };
     Box::pin(finish_round(subtask)).await
 }
@@ -107,6 +109,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
 async fn attempt(subtask: &Arc<Subtask>, inbox: &mut Inbox) -> Result<(), Report> {
     let session = Box::pin(async { Session::open(Arc::clone(subtask), inbox).await?.run().await });
     let Err(error) = job::catch_panic(session).await else { return Ok(()) };
+    inbox.lacks_connections |= error.is_connection_limit();
     let report = error.to_report();
     inbox.status.send_modify(|status| {
         if status.error.replace(report.clone()).as_ref() != Some(&report) {

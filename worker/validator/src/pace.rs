@@ -1,7 +1,7 @@
 //! Keeps a kind of work within the budget: one piece at a time, each followed by a rest in proportion to its duration.
 //!
 //! This limits the validator's load on the databases. With a budget of 20%, a *turn* of one second is followed by four
-//! seconds of rest. With an unlimited budget, turns run concurrently.
+//! seconds of rest. With an unlimited or lifted budget, turns run concurrently.
 
 use std::{
     sync::{
@@ -18,10 +18,17 @@ use tokio::{
 };
 
 pub(crate) struct Pace {
-    budget: watch::Sender<Budget>,
+    allowance: watch::Sender<Allowance>,
     /// When the last piece of work ended, and how long it took.
     last: Arc<Mutex<(Instant, Duration)>>,
     busy_us: Arc<AtomicU64>,
+}
+
+#[derive(Default)]
+struct Allowance {
+    budget: Budget,
+    /// The servers have headroom.
+    is_lifted: bool,
 }
 
 /// The permission to work. The time until it is dropped counts against the budget.
@@ -35,32 +42,57 @@ pub(crate) struct Turn {
 impl Pace {
     pub(crate) fn new() -> Self {
         let last = Arc::new(Mutex::new((Instant::now(), Duration::ZERO)));
-        Self { budget: watch::Sender::new(Budget::default()), last, busy_us: Arc::default() }
+        Self { allowance: watch::Sender::default(), last, busy_us: Arc::default() }
     }
 
     /// Also applies to a rest that has begun.
     pub(crate) fn set_budget(&self, budget: Budget) {
-        self.budget.send_if_modified(|current| std::mem::replace(current, budget) != budget);
+        self.allowance.send_if_modified(|it| std::mem::replace(&mut it.budget, budget) != budget);
+    }
+
+    pub(crate) fn set_lifted(&self, is_lifted: bool) {
+        self.allowance.send_if_modified(|it| std::mem::replace(&mut it.is_lifted, is_lifted) != is_lifted);
+    }
+
+    /// Whether there is a budget, even if it is lifted.
+    pub(crate) fn has_budget(&self) -> bool {
+        self.allowance.borrow().budget != Budget::UNLIMITED
     }
 
     pub(crate) fn is_unlimited(&self) -> bool {
-        *self.budget.borrow() == Budget::UNLIMITED
+        self.allowance.borrow().is_unlimited()
     }
 
     pub(crate) async fn turn(&self) -> Turn {
-        let (last, mut budget) = (Arc::clone(&self.last).lock_owned().await, self.budget.subscribe());
+        let mut allowance = self.allowance.subscribe();
+        let last = tokio::select! {
+            biased;
+            _ = allowance.wait_for(Allowance::is_unlimited) => None,
+            last = self.rest() => Some(last),
+        };
+        Turn { last, began: Instant::now(), busy_us: Arc::clone(&self.busy_us) }
+    }
+
+    /// Waits for the end of the previous turn and of its rest.
+    async fn rest(&self) -> OwnedMutexGuard<(Instant, Duration)> {
+        let (last, mut allowance) = (Arc::clone(&self.last).lock_owned().await, self.allowance.subscribe());
         loop {
-            let rested_at = last.0 + budget.borrow_and_update().rest_after(last.1);
-            if rested_at <= Instant::now() || timeout_at(rested_at, budget.changed()).await.is_err() {
-                break;
+            let rested_at = last.0 + allowance.borrow_and_update().budget.rest_after(last.1);
+            if rested_at <= Instant::now() || timeout_at(rested_at, allowance.changed()).await.is_err() {
+                return last;
             }
         }
-        Turn { last: (!self.is_unlimited()).then_some(last), began: Instant::now(), busy_us: Arc::clone(&self.busy_us) }
     }
 
     /// The duration of all turns since the last call.
     pub(crate) fn take_busy_ms(&self) -> u64 {
         self.busy_us.swap(0, Ordering::Relaxed) / 1000
+    }
+}
+
+impl Allowance {
+    fn is_unlimited(&self) -> bool {
+        self.is_lifted || self.budget == Budget::UNLIMITED
     }
 }
 

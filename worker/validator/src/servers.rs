@@ -3,6 +3,8 @@
 //! The validator compares source and target through them. Source index 0 is its own source; the task's other sources
 //! follow. A `Reader` builds the queries for one table and normalizes their rows.
 
+mod read_replica;
+
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::{Arc, OnceLock},
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::{
     error::{Error, Result},
+    latency::Latency,
     subtask::Subtask,
 };
 
@@ -44,6 +47,9 @@ pub(crate) struct Sources {
     /// The server behind each source's address. Binlog positions are only valid there.
     uuids: Arc<[OnceLock<String>]>,
     open: BTreeMap<usize, Connection>,
+    replicas: BTreeMap<usize, read_replica::Replica>,
+    /// The time waited for replicas, which is no work.
+    replica_wait: Duration,
 }
 
 pub(crate) struct Connection {
@@ -56,6 +62,7 @@ pub(crate) struct Connection {
     batch_size: usize,
     /// Is charged for the rows that are read. That of the target has no limit.
     limiter: Limiter,
+    latency: Latency,
 }
 
 /// A few distinct keys of one table.
@@ -85,11 +92,17 @@ impl Servers {
         let target = Connection::to_target(&sources.subtask).await?;
         Ok(Self { sources, target })
     }
+
+    /// The time waited for the network since the last call. The two sides may have waited at the same time.
+    pub(crate) fn take_latency(&mut self) -> Duration {
+        let of_sources: Duration = self.sources.open.values_mut().map(|source| source.latency.take()).sum();
+        self.target.latency.take().max(of_sources + std::mem::take(&mut self.sources.replica_wait))
+    }
 }
 
 impl Sources {
     pub(crate) fn new(subtask: Arc<Subtask>, uuids: Arc<[OnceLock<String>]>) -> Self {
-        Self { subtask, uuids, open: BTreeMap::new() }
+        Self { subtask, uuids, open: BTreeMap::new(), replicas: BTreeMap::new(), replica_wait: Duration::ZERO }
     }
 
     /// Fails with [`Error::Failover`] if a new connection leads to another server than the first one did.
@@ -117,7 +130,9 @@ impl Connection {
     }
 
     async fn open(subtask: &Subtask, db: &DbConfig, name: String) -> Result<Self> {
-        let inspector = Box::pin(Inspector::connect(db)).await.map_err(|error| Error::of_server(&name, error))?;
+        let mut latency = Latency::default();
+        let inspector = latency.login(Box::pin(Inspector::connect(db))).await;
+        let inspector = inspector.map_err(|error| Error::of_server(&name, error))?;
         let mut connection = Self {
             inspector,
             scanner: None,
@@ -125,6 +140,7 @@ impl Connection {
             name,
             batch_size: subtask.config.validate.batch_query_size as usize,
             limiter: Limiter::default(),
+            latency,
         };
         connection.execute(SET_SQL_MODE).await?;
         Ok(connection)
@@ -143,7 +159,13 @@ impl Connection {
     }
 
     pub(crate) async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {
-        self.inspector.create_table(table).await.map_err(|error| self.error(error))
+        let request = Box::pin(self.inspector.create_table(table));
+        self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))
+    }
+
+    pub(crate) async fn create_tables(&mut self, tables: &[&TableName]) -> Result<Vec<Option<String>>> {
+        let request = Box::pin(self.inspector.create_tables(tables));
+        self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))
     }
 
     /// Where the binlog ends. No server reports position and GTIDs atomically, so the GTIDs are read first: they never
@@ -178,7 +200,8 @@ impl Connection {
     }
 
     pub(crate) async fn query(&mut self, sql: &str, take: impl FnMut(&[Option<&[u8]>])) -> Result<()> {
-        self.inspector.read_rows(sql, take).await.map(drop).map_err(|error| self.error(error))
+        let request = Box::pin(self.inspector.read_rows(sql, take));
+        self.latency.request(&self.limiter, request).await.map(drop).map_err(|error| self.error(error))
     }
 
     /// Passes the rows of one of `reader`'s queries to `take`.
@@ -198,9 +221,8 @@ impl Connection {
             Some((scanner, used_at)) if used_at.elapsed() < IDLE_LIMIT => scanner,
             Some(_) | None => {
                 let settings = [SET_SQL_MODE, Isolation::Committed.statement()];
-                Box::pin(Scanner::connect(&self.db, self.facts(), &settings))
-                    .await
-                    .map_err(|error| self.error(error))?
+                let login = Box::pin(Scanner::connect(&self.db, self.inspector.facts(), &settings));
+                self.latency.login(login).await.map_err(|error| self.error(error))?
             }
         };
         let mut row = Row::default();
@@ -209,7 +231,11 @@ impl Connection {
             reader.read(values, &mut row);
             take(&row);
         };
-        scanner.read_rows(&reader.chunk_query(chunk), convert).await.map_err(|error| self.error(error))?;
+        let sql = reader.chunk_query(chunk);
+        self.latency
+            .request(&self.limiter, scanner.read_rows(&sql, convert))
+            .await
+            .map_err(|error| self.error(error))?;
         self.scanner = Some((scanner, Instant::now()));
         Ok(())
     }
@@ -236,31 +262,51 @@ impl Connection {
     }
 
     /// The rows of each lookup by key, in one round trip. `None` if a warning makes them doubtful, or there is no query.
-    pub(crate) async fn look_up_all(&mut self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<BTreeMap<Key, Found>>>> {
-        let queries = lookups.iter().enumerate().filter_map(|(idx, it)| Some((idx, it.reader.lookup_query(it.keys)?)));
-        let (idxs, queries): (Vec<usize>, Vec<String>) = queries.unzip();
-        let (mut found, mut row) = (vec![BTreeMap::<Key, Found>::new(); idxs.len()], Row::default());
-        let mut results = vec![None; lookups.len()];
-        if queries.is_empty() {
-            return Ok(results);
-        }
-        let take = |query_idx: usize, values: &[Option<&[u8]>]| {
-            let Lookup { reader, keys } = lookups[idxs[query_idx]];
-            charge(&self.limiter, values);
-            reader.read(values, &mut row);
-            if keys.iter().any(|key| key == row.key()) {
-                found[query_idx].entry(row.key().to_vec()).or_default().add(&row);
+    pub(crate) async fn look_up_all<'a>(
+        &mut self,
+        lookups: &[Lookup<'a>],
+    ) -> Result<Vec<Option<BTreeMap<Key, Found>>>> {
+        let query = |(idx, it): (usize, &Lookup<'a>)| Some((idx, (it.reader, it.reader.lookup_query(it.keys)?)));
+        let (idxs, queries): (Vec<usize>, Vec<_>) = lookups.iter().enumerate().filter_map(query).unzip();
+        let add = |query_idx: usize, found: &mut BTreeMap<Key, Found>, row: &Row| {
+            if lookups[idxs[query_idx]].keys.iter().any(|key| key == row.key()) {
+                found.entry(row.key().to_vec()).or_default().add(row);
             }
         };
-        let are_exact = self.inspector.read_results(&queries.join(";"), queries.len(), take).await;
-        for ((idx, found), is_exact) in idxs.into_iter().zip(found).zip(are_exact.map_err(|error| self.error(error))?) {
-            results[idx] = is_exact.then_some(found);
+        let mut results = vec![None; lookups.len()];
+        for (found, idx) in self.read_all(&queries, add).await?.into_iter().zip(&idxs) {
+            results[*idx] = found;
         }
         Ok(results)
     }
 
+    /// Sends the queries in one round trip, and collects the rows of each with `add`, which gets the query's index.
+    /// A result is `None` if a warning makes it doubtful.
+    pub(crate) async fn read_all<T: Default + Clone>(
+        &mut self,
+        queries: &[(&Reader, String)],
+        add: impl Fn(usize, &mut T, &Row),
+    ) -> Result<Vec<Option<T>>> {
+        if queries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut results, mut row) = (vec![T::default(); queries.len()], Row::default());
+        let take = |idx: usize, values: &[Option<&[u8]>]| {
+            charge(&self.limiter, values);
+            queries[idx].0.read(values, &mut row);
+            add(idx, &mut results[idx], &row);
+        };
+        let sql = queries.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join(";");
+        let request = Box::pin(self.inspector.read_results(&sql, queries.len(), take));
+        let are_exact = self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))?;
+        Ok(results.into_iter().zip(are_exact).map(|(result, is_exact)| is_exact.then_some(result)).collect())
+    }
+
     async fn execute(&mut self, sql: &str) -> Result<()> {
-        self.inspector.execute(sql).await.map_err(|error| self.error(error))
+        self.latency
+            .request(&self.limiter, Box::pin(self.inspector.execute(sql)))
+            .await
+            .map_err(|error| self.error(error))
     }
 
     fn error(&self, error: dm_mysql::Error) -> Error {

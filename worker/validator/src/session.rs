@@ -58,6 +58,8 @@ pub(crate) struct Session<'a> {
     /// A cutover (the switch of applications to the target) waits for the result, so the mode is `Full` and the budget
     /// unlimited.
     is_urgent: bool,
+    /// Scans exceed the budget while the servers have headroom.
+    uses_headroom: bool,
     /// The result and scan progress of each table.
     ledger: Ledger,
     /// Whether the list of tables to compare is current. Clearing it has the list read again.
@@ -80,10 +82,18 @@ pub(crate) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(crate) async fn open(subtask: Arc<Subtask>, inbox: &'a mut Inbox) -> Result<Self> {
         let mut store = Box::pin(ValidationStore::connect(&subtask.config)).await?;
+        let context = Arc::new(Context::new(Arc::clone(&subtask), inbox));
+        let is_default =
+            configured_mode(&subtask.config).has_rounds() && subtask.config.validate.budget_percent.is_none();
+        if is_default && !inbox.lacks_connections && store.status().await?.round == 0 {
+            context.connect_ahead().await?;
+        }
+        if subtask.is_replicating() {
+            inbox.replication_started().await;
+        }
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
         inbox.waiting.keys().for_each(|table| ledger.reset(table));
-        let context = Arc::new(Context::new(Arc::clone(&subtask), inbox));
         Ok(Self {
             subtask,
             jobs: Jobs::new(Arc::clone(&context)),
@@ -94,6 +104,7 @@ impl<'a> Session<'a> {
             saved: status.clone(),
             status,
             is_urgent: false,
+            uses_headroom: false,
             ledger,
             is_listed: false,
             queue: VecDeque::new(),
@@ -174,12 +185,13 @@ impl<'a> Session<'a> {
             self.watch_failures = WatchFailures::default();
         }
         self.subtask.limiter.set_lifted(self.is_urgent);
-        let (mut mode, budget) = if self.is_urgent {
-            (Mode::Full, Budget::UNLIMITED)
+        let (mut mode, given_budget) = if self.is_urgent {
+            (Mode::Full, Some(Budget::UNLIMITED))
         } else {
-            let budget = settings.budget.or(Budget::from_percent(config.validate.budget_percent));
-            (settings.mode.unwrap_or(configured_mode(config)), budget.unwrap_or_default())
+            let budget = settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
+            (settings.mode.unwrap_or(configured_mode(config)), budget)
         };
+        let budget = given_budget.unwrap_or_default();
         if mode.follows_changes() && !self.subtask.is_replicating() {
             mode = Mode::Once;
         }
@@ -200,19 +212,24 @@ impl<'a> Session<'a> {
             self.reset(|_| true);
         }
         let (follows, runs_rounds, watches) = (self.follows(), self.runs_rounds(), self.watches());
+        self.uses_headroom =
+            given_budget.is_none() && !self.inbox.lacks_connections && runs_rounds && self.status.is_first_round();
+        if self.uses_headroom && self.context.scan_pace.is_unlimited() {
+            self.status.budget = Budget::UNLIMITED;
+        }
         if !watches {
             self.status.target_watch = TargetWatch::Off;
         }
         self.jobs.retain(|kind| match kind {
             JobKind::Follower => follows,
             JobKind::TargetWatch => watches,
-            JobKind::Scan { table, .. } if self.inbox.waiting.contains_key(table) => true,
-            JobKind::Scan { table, .. } => {
-                // A cutover needs scans only of tables without a current result; the follower keeps the others current.
-                let is_needed = self.ledger.is_pending(table) || self.ledger.is_outdated(table);
-                runs_rounds && (!(self.is_urgent && follows) || is_needed)
-            }
-            JobKind::Recheck | JobKind::Repair => true,
+            JobKind::Headroom => self.uses_headroom,
+            JobKind::Scan { .. } | JobKind::Bundle { .. } | JobKind::Recheck | JobKind::Repair => true,
+        });
+        self.jobs.stop_scans(|table| {
+            // A cutover needs scans only of tables without a current result; the follower keeps the others current.
+            let is_needed = !(is_urgent && follows) || self.ledger.is_pending(table) || self.ledger.is_outdated(table);
+            !((runs_rounds && is_needed) || self.inbox.waiting.contains_key(table))
         });
         self.queue.clear();
     }

@@ -3,7 +3,7 @@
 use dm_config::SubtaskConfig;
 use dm_model::{Epoch, Location};
 use dm_rules::OtherSources;
-use dm_throttle::Limiter;
+use dm_throttle::{Headroom, Limiter};
 
 /// The index of the subtask's own source. Peers follow it.
 pub(crate) const OWN: usize = 0;
@@ -22,6 +22,8 @@ pub struct Subtask {
     pub relay: dm_relay::Relay,
     /// Limits the rows and bytes that are read from the sources.
     pub limiter: Limiter,
+    /// Lets the first round exceed the default budget.
+    pub headroom: Headroom,
 }
 
 /// How changes of the source reach the target.

@@ -233,7 +233,7 @@ fn describe_units(Instance { dump, load, sync, .. }: &Instance) -> Value {
 fn describe_validator(Instance { validate, .. }: &Instance) -> Value {
     json!({
         "mode": validate.mode,
-        "budget": format!("{}%", validate.budget_percent),
+        "budget": validate.budget_percent.map(|percent| format!("{percent}%")),
         "extra_rows": if validate.ignores_extra_rows { "ignore" } else { "report" },
         "worker_count": validate.worker_count,
         "validate_interval": GoDuration(validate.validate_interval).to_string(),

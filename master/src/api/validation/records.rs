@@ -56,7 +56,7 @@ impl Records {
         let mut settings = store.settings().await?;
         let mode = settings.mode.unwrap_or(configured_mode(&config));
         settings.mode = Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
-        settings.budget = settings.budget.or(Budget::from_percent(config.validate.budget_percent));
+        settings.budget = settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
         let stage = dm_proto::convert::stage_of(subtask.stage()).unwrap_or(Stage::New);
         let is_cut_over = settings.is_cut_over;
         let status = with_settings(store.status().await?, settings);
@@ -104,9 +104,11 @@ fn with_settings(mut status: Status, settings: Settings) -> Status {
     if settings.min_round > status.min_round || (mode.follows_changes() && !status.mode.follows_changes()) {
         (status.tables, status.validated, status.n_round_rows) = (None, None, 0);
     }
+    // Without a budget of the operator's, that of the first round depends on the source's headroom.
+    let budget = settings.budget.or(status.is_first_round().then_some(status.budget));
     Status {
         mode,
-        budget: if settings.is_urgent { Budget::UNLIMITED } else { settings.budget.unwrap_or_default() },
+        budget: if settings.is_urgent { Budget::UNLIMITED } else { budget.unwrap_or_default() },
         is_stopped: settings.is_stopped && !settings.is_urgent,
         cutover: settings.cutover,
         ..status

@@ -33,12 +33,12 @@ enum Rows<'a> {
 /// Returns the number of source rows.
 pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, chunk: Chunk) -> Result<u64> {
     let mut lane = job.context.scan_lane().await?;
-    let [source, target] = digests(&mut lane.servers, &comparison, &pass, &chunk, None).await?;
+    let [source, target] = digests(&job, &mut lane.servers, &comparison, &pass, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
         settle(&job, &mut lane, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
-            let [source, target] = digests(&mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
+            let [source, target] = digests(&job, &mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
             settle(&job, &mut lane, &comparison, source.suspects(&target).unwrap_or_default()).await?;
         }
     }
@@ -49,6 +49,7 @@ pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, c
 /// The digests of the source and of the target. The pass's `driver` side is read by range. With `looks_up`, the other
 /// side is read by the keys found there, if they fit into memory.
 async fn digests(
+    job: &Job,
     servers: &mut Servers,
     comparison: &Comparison,
     pass: &Pass,
@@ -60,26 +61,32 @@ async fn digests(
     match (pass.looks_up, pass.driver) {
         (false, _) => {
             tokio::try_join!(
-                add_shards(sources, comparison, range, &mut of_source),
+                add_shards(job, sources, comparison, range, &mut of_source),
                 add(target, reader, range, &mut of_target)
             )?;
         }
         (true, Server::Source) => {
-            add_shards(sources, comparison, range, &mut of_source).await?;
+            add_shards(job, sources, comparison, range, &mut of_source).await?;
             add(target, reader, of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target).await?;
         }
         (true, Server::Target) => {
             add(target, reader, range, &mut of_target).await?;
-            add_shards(sources, comparison, of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source)
+            add_shards(job, sources, comparison, of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source)
                 .await?;
         }
     }
     Ok([of_source, of_target])
 }
 
-async fn add_shards(sources: &mut Sources, comparison: &Comparison, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
+async fn add_shards(
+    job: &Job,
+    sources: &mut Sources,
+    comparison: &Comparison,
+    rows: Rows<'_>,
+    digest: &mut Digest,
+) -> Result<()> {
     for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-        add(sources.get(shard.source_idx).await?, reader, rows, digest).await?;
+        add(sources.scanned(shard.source_idx, job).await?, reader, rows, digest).await?;
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::{
     binlog::Ddl,
     error::{Error, Result},
     handle::{Request, covers},
-    job::{Event, JobId},
+    job::{EqualTable, Event, JobId},
 };
 
 /// The pause before a failed scan is tried again.
@@ -71,6 +71,15 @@ impl Session<'_> {
                 self.status.n_rows_compared += n_rows;
             }
             Event::Finished { table, state, notes } => self.finish(&table, state, notes),
+            Event::Equal(equal) => {
+                for EqualTable { table, n_rows, notes } in equal {
+                    if matches!(&kind, JobKind::Bundle { tables, .. } if tables.contains(&table)) {
+                        self.ledger.advance(&table, (0, None), n_rows);
+                        self.status.n_rows_compared += n_rows;
+                        self.finish(&table, TableState::Compared, notes);
+                    }
+                }
+            }
             // The follower could not compare some changes of these tables, so a new scan has to cover them.
             Event::Skipped(tables) => tables.iter().for_each(|table| self.ledger.doubt(table)),
             // The follower has read a DDL in the binlog.
@@ -93,6 +102,9 @@ impl Session<'_> {
             Event::Watched { until, changes } => self.on_watched(until, &changes),
             Event::Ended(result) => {
                 self.jobs.retain(|running| *running != kind);
+                if let JobKind::Bundle { tables, .. } = &kind {
+                    self.queue.extend(tables.iter().cloned());
+                }
                 result.or_else(|error| self.on_failure(kind, error))?;
             }
         }
@@ -150,7 +162,10 @@ impl Session<'_> {
                 (self.status.validated, self.status.recovery_round) = (None, self.status.round + 1);
             }
             // A source closes a stream that is not read for a while. The next step opens it again.
-            (JobKind::Follower, _, Error::StreamClosed) | (JobKind::Recheck, Some(_), _) => {}
+            // The tables of a bundle are scanned one by one, which shows whether the error concerns one of them.
+            (JobKind::Follower, _, Error::StreamClosed)
+            | (JobKind::Bundle { .. }, ..)
+            | (JobKind::Recheck, Some(_), _) => {}
             (JobKind::Recheck, _, Error::Stale) => self.is_listed = false,
             (JobKind::TargetWatch, _, error) => self.on_watch_failure(&error),
             (_, _, error) => return Err(error),

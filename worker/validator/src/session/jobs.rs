@@ -2,12 +2,16 @@
 //!
 //! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog changes. `Scan`
 //! compares a whole table, as part of a round. `Recheck` compares rows that differed earlier, and `Repair` rewrites
-//! them in the target. `TargetWatch` reads the target's binlog.
+//! them in the target. `TargetWatch` reads the target's binlog. `Bundle` scans many small tables at once, and
+//! `Headroom` measures the servers' load.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_model::TableName;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -22,7 +26,16 @@ const MAX_QUEUED_EVENTS: usize = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum JobKind {
     Follower,
-    Scan { table: TableName, round: u64 },
+    Scan {
+        table: TableName,
+        round: u64,
+    },
+    /// A table whose scan is stopped leaves `tables`, and what the job reports about it no longer counts.
+    Bundle {
+        tables: BTreeSet<TableName>,
+        round: u64,
+    },
+    Headroom,
     Recheck,
     Repair,
     TargetWatch,
@@ -38,13 +51,18 @@ pub(super) struct Jobs {
 impl Jobs {
     pub(super) fn new(context: Arc<Context>) -> Self {
         let (events_tx, events) = mpsc::channel(MAX_QUEUED_EVENTS);
-        Self { next: Job { id: 0, context, events: events_tx }, events, running: BTreeMap::new() }
+        Self {
+            next: Job { id: 0, began_at: Instant::now(), context, events: events_tx },
+            events,
+            running: BTreeMap::new(),
+        }
     }
 
     pub(super) fn spawn<F>(&mut self, kind: JobKind, work: impl FnOnce(Job) -> F)
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
+        self.next.began_at = Instant::now();
         self.running.insert(self.next.id, (kind, self.next.clone().spawn(work)));
         self.next.id += 1;
     }
@@ -64,14 +82,15 @@ impl Jobs {
     }
 
     pub(super) fn n_scans(&self) -> usize {
-        self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. })).count()
+        self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. } | JobKind::Bundle { .. })).count()
     }
 
     /// The round in which the table's running scan began.
     pub(super) fn round_of_scan(&self, name: &TableName) -> Option<u64> {
         self.running.values().find_map(|(kind, _)| match kind {
             JobKind::Scan { table, round } => (table == name).then_some(*round),
-            JobKind::Follower | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => None,
+            JobKind::Bundle { tables, round } => tables.contains(name).then_some(*round),
+            JobKind::Follower | JobKind::Headroom | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => None,
         })
     }
 
@@ -80,6 +99,13 @@ impl Jobs {
     }
 
     pub(super) fn stop_scans(&mut self, is_affected: impl Fn(&TableName) -> bool) {
-        self.retain(|kind| !matches!(kind, JobKind::Scan { table, .. } if is_affected(table)));
+        self.running.retain(|_, (kind, _)| match kind {
+            JobKind::Scan { table, .. } => !is_affected(table),
+            JobKind::Bundle { tables, .. } => {
+                tables.retain(|table| !is_affected(table));
+                !tables.is_empty()
+            }
+            JobKind::Follower | JobKind::Headroom | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => true,
+        });
     }
 }

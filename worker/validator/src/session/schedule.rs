@@ -6,24 +6,32 @@
 //! changes were missed. An operator requests a round by raising `min_round`. While a cutover waits (`is_urgent`),
 //! rounds are not repeated, but tables that another writer has outdated are scanned again.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use dm_model::Location;
+use dm_model::{Location, TableName};
 use dm_runtime::clock;
 use dm_store::validation::{Selection, configured_mode};
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
-    record::{DifferenceState, Mode, Status, StoredDifference},
+    record::{DifferenceState, Mode, RowKey, Status, StoredDifference},
 };
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{JobKind, Session};
 use crate::{
-    catalog::Catalog, compare::MAX_KEYS, error::Result, follower, repair, scan, servers::Servers, subtask::OWN,
+    catalog::{Catalog, Entry},
+    compare::MAX_KEYS,
+    error::Result,
+    follower, headroom, repair,
+    scan::{self, bundle},
+    servers::Servers,
+    subtask::OWN,
 };
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How many queued tables are considered for a bundle, so that the cost per table does not grow with their number.
+const BUNDLE_LOOKAHEAD: usize = 300;
 
 impl Session<'_> {
     /// The follower comes first: a scan only counts if all changes after its start are followed.
@@ -31,6 +39,9 @@ impl Session<'_> {
         self.start_follower().await?;
         self.turn_round().await?;
         self.list().await?;
+        if self.uses_headroom && !self.jobs.has(&JobKind::Headroom) {
+            self.jobs.spawn(JobKind::Headroom, headroom::run);
+        }
         self.start_watch().await?;
         self.fill_queue();
         self.start_scans().await?;
@@ -144,8 +155,9 @@ impl Session<'_> {
         if self.is_listed {
             return Ok(());
         }
-        let mut servers = Servers::connect(self.context.new_sources()).await?;
+        let mut servers = Servers { sources: self.context.new_sources(), ..self.context.servers().await? };
         let (catalog, former) = (Arc::new(Catalog::list(&self.subtask, &mut servers).await?), self.context.catalog());
+        self.context.keep(Servers { sources: self.context.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
                 // Of merged tables, only the first (`leads_group`) also compares the group as a whole.
@@ -192,17 +204,60 @@ impl Session<'_> {
             && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.waiting.contains_key(next)))
             && let Some(table) = self.queue.pop_front()
         {
-            let must_wait = self.deferred.contains_key(&table) || self.inbox.progress.borrow().is_detached(&table);
-            let is_ready = !must_wait && !self.finished.contains(&table) && self.jobs.round_of_scan(&table).is_none();
-            let Some(entry) = catalog.tables.get(&table).filter(|_| is_ready).cloned() else { continue };
+            let Some(entry) = catalog.tables.get(&table).filter(|_| self.is_ready(&table)).cloned() else { continue };
+            if self.may_join(&[], &entry) {
+                self.start_bundle(&catalog, entry).await?;
+                continue;
+            }
             let open = self
                 .open_differences(Selection { table: Some(&table), ..Selection::default() }, 2 * MAX_DIFFERENCES)
                 .await?;
-            let cursor = self.ledger.begin_scan(&table, clock::wall());
+            let cursor = self.begin_scan(&table);
             self.jobs
                 .spawn(JobKind::Scan { table, round: self.status.round }, |job| scan::run(job, entry, cursor, open));
         }
         Ok(())
+    }
+
+    /// Starts one job for `first` and for the small tables among the next in the queue.
+    async fn start_bundle(&mut self, catalog: &Catalog, first: Arc<Entry>) -> Result<()> {
+        let (mut tables, mut entries) = (BTreeSet::from([first.shard.name.clone()]), vec![first]);
+        for table in self.queue.iter().filter(|table| self.is_ready(table)).take(BUNDLE_LOOKAHEAD) {
+            let entry = catalog.tables.get(table).filter(|it| self.may_join(&entries, it));
+            entries.extend(entry.filter(|_| tables.insert(table.clone())).cloned());
+        }
+        for table in &tables {
+            self.begin_scan(table);
+        }
+        // Only a table's own scan resolves its stored differences. The bundle leaves it to that.
+        if self.status.differences.n_open > 0 {
+            let differing = self.store.tables_with(&DifferenceState::OPEN).await?;
+            entries.retain(|entry| !differing.contains(&entry.shard.name));
+        }
+        self.jobs.spawn(JobKind::Bundle { tables, round: self.status.round }, |job| bundle::run(job, entries));
+        Ok(())
+    }
+
+    /// Returns the scan's cursor.
+    fn begin_scan(&mut self, table: &TableName) -> Option<(usize, Option<RowKey>)> {
+        let (cursor, config) = (self.ledger.begin_scan(table, clock::wall()), &self.subtask.config);
+        if config.scans_replica {
+            self.ledger.note_replica(table, format!("{}:{}", config.scan_from().host, config.scan_from().port));
+        }
+        cursor
+    }
+
+    fn is_ready(&self, table: &TableName) -> bool {
+        let must_wait = self.deferred.contains_key(table) || self.inbox.progress.borrow().is_detached(table);
+        !must_wait && !self.finished.contains(table) && self.jobs.round_of_scan(table).is_none()
+    }
+
+    /// A table gets one attempt in a bundle, unless replication waits for it. A bundle could exceed a rate limit.
+    fn may_join(&self, bundle: &[Arc<Entry>], entry: &Entry) -> bool {
+        bundle::fits(bundle, entry)
+            && !self.ledger.has_unfinished_scan(&entry.shard.name)
+            && !self.inbox.waiting.contains_key(&entry.shard.name)
+            && !self.subtask.limiter.is_limited()
     }
 
     /// Periodically compares the next page of rows that differed earlier. After the last page, it starts over at ID 0.

@@ -1,0 +1,26 @@
+//! Lifts the budget of scans while the servers that they read have headroom (ADR 87).
+
+use std::collections::BTreeSet;
+
+use crate::{error::Result, job::Job, pace::Pace, subtask::OWN};
+
+/// Restores the budget when the job is aborted.
+struct Lift<'a>(&'a Pace);
+
+/// Runs until it is aborted.
+pub(crate) async fn run(job: Job) -> Result<()> {
+    let (subtask, lift) = (&job.context.subtask, Lift(&job.context.scan_pace));
+    let mut source_idxs = BTreeSet::from([OWN]);
+    for entry in job.context.catalog().tables.values().filter(|entry| entry.leads_group()) {
+        source_idxs.extend(entry.group.iter().map(|shard| shard.source_idx));
+    }
+    let sources: Vec<_> = source_idxs.into_iter().map(|idx| subtask.source(idx).scan_from()).collect();
+    let report = |has_headroom| lift.0.set_lifted(has_headroom);
+    subtask.headroom.watch(&sources, &subtask.config.target, &subtask.limiter, report).await
+}
+
+impl Drop for Lift<'_> {
+    fn drop(&mut self) {
+        self.0.set_lifted(false);
+    }
+}
