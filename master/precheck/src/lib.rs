@@ -15,6 +15,7 @@ mod load;
 pub mod notices;
 pub mod probes;
 pub mod progress;
+mod read_views;
 pub mod server_checks;
 pub mod tables;
 mod translation;

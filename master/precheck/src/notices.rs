@@ -1,14 +1,14 @@
 //! Warnings that every user should read before a migration: the objects that DM does not replicate, and a binlog
 //! retention that is too short. Neither fails the precheck.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_insight::retention::Settings;
 use dm_model::TableName;
-use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, schema, source::retention};
+use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, source::retention};
 
-use crate::{gather::GatheredSource, verdict::Finding};
+use crate::{gather::GatheredSource, read_views, verdict::Finding};
 
 pub(super) const OBJECTS: &str = "objects that are not replicated";
 pub(super) const RETENTION: &str = "binlog retention";
@@ -57,14 +57,14 @@ pub fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, Stri
     (!kinds.is_empty()).then(|| (kinds.join(" and "), privileges.join(" and ")))
 }
 
-/// Warns if the source's binlogs may not outlast the full copy or a pause.
+/// Warns if the source's binlogs may not outlast a round of the copy or a pause.
 pub(super) async fn retention(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let settings = Settings::parse(source.facts.flavor, &retention::settings(&mut conn).await?);
-    let tables = if subtask.mode.has_load() { schema::tables(&mut conn, None).await? } else { Vec::new() };
     let _closed = conn.disconnect().await;
-    let copied: BTreeSet<&TableName> = source.tables.iter().map(|table| &table.name).collect();
-    let sizes = tables.iter().filter(|table| copied.contains(&table.name)).map(|table| table.data_bytes);
-    let warnings = settings.check(sizes.fold(0, u64::saturating_add), 0, subtask.dump.max_view_age);
+    let tables = if subtask.mode.has_load() { read_views::copied_tables(subtask, source).await? } else { Vec::new() };
+    let add = |sum: u64, table: &read_views::CopiedTable| sum.saturating_add(table.n_bytes);
+    let in_one_view = tables.iter().filter(|it| it.one_view.is_some() || subtask.mode.reads_dump());
+    let warnings = settings.check(tables.iter().fold(0, add), in_one_view.fold(0, add), subtask.dump.max_view_age);
     Ok(warnings.into_iter().map(|(text, fix)| Finding::warn(text).with_instruction(fix)).collect())
 }

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use crate::{
     Checkpoints, collisions,
     gather::{Both, GatheredSource, LIMIT},
-    key_ranges, notices,
+    key_ranges, notices, read_views,
     verdict::{Check, CheckState, Finding},
 };
 
@@ -86,7 +86,7 @@ pub async fn of_task(
             }
             Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
         };
-        let is_notice = [notices::OBJECTS, notices::RETENTION, target_rows::NAME].contains(&name);
+        let is_notice = [notices::OBJECTS, notices::RETENTION, read_views::NAME, target_rows::NAME].contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
     checks
@@ -116,6 +116,10 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
             connections(subtask.copy_from(), n_needed, CheckState::Fail),
         );
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
+        if subtask.mode.has_load() {
+            let desc = "check whether the copy needs a read view for a long time";
+            probes.push(("table_schema", read_views::NAME, desc, read_views::check(subtask, source).boxed()));
+        }
         if let Ok(Some(filter)) = subtask.dump.filter() {
             let desc = "check whether `where` fits every table";
             probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, filter).boxed()));

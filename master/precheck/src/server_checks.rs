@@ -311,7 +311,7 @@ fn dump_privileges(facts: &ServerFacts, grants: &Grants, account: &str, schemas:
             .with_instruction(grant("source", missing, "*.*", account))
     };
     for missing in grants.missing(PrivilegeNeed::Resume, &[]) {
-        findings.push(warning(&missing, "an interrupted table copy may restart from the first row"));
+        findings.push(warning(&missing, "the copy cannot see InnoDB's history list or detect a truncated table"));
     }
     if facts.flavor == Flavor::MariaDb {
         let fix = |provider| format!("If {provider} denies that privilege, run no DDL on the source during the copy.");

@@ -10,10 +10,7 @@ pub(crate) mod timeline;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{SourceId, SubtaskId, TaskName};
-use dm_proto::{
-    pb::{self, sub_task_status::Status as Body},
-    state::SILENCE_MS,
-};
+use dm_proto::{pb, state::SILENCE_MS};
 use dm_shard::{DdlKind, LockView, Locks, Shard};
 use dm_state::{State, record::Subtask};
 
@@ -231,6 +228,6 @@ mod tests {
         ]);
         let status = &shown(&state, Some("t")).sub_task_status[0];
         assert_eq!((status.name.as_str(), status.stage()), ("t", pb::Stage::New));
-        assert_eq!(status.status, Some(Body::Msg("waiting for a dm-worker".into())));
+        assert_eq!(status.status, Some(pb::sub_task_status::Status::Msg("waiting for a dm-worker".into())));
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     original_checkpoint::tables::exists,
 };
 
-/// The position of replication, or else the snapshot positions of an unfinished full copy.
+/// The position of replication, or else the snapshot positions of a full copy in its first round.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SourcePosition>> {
     if !has_meta_tables(conn, target).await? {
         return Ok(Vec::new());
@@ -56,16 +56,28 @@ pub async fn has_run(target: &FenceTarget) -> Result<bool> {
     Ok(has_run)
 }
 
-/// The rules and the plan of a full copy after which replication has not begun.
-pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<(CopyRules, Vec<ChunkRow>)>> {
+/// What restricts a change of the task's rules during its full copy.
+#[derive(Debug)]
+pub struct CopyPlan {
+    pub rules: CopyRules,
+    /// The first round has ended. `chunks` then has only the unfinished tables of the main stream.
+    pub is_replicating: bool,
+    pub chunks: Vec<ChunkRow>,
+}
+
+/// `None` unless the full copy is planned and unfinished.
+pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyPlan>> {
     if !has_facts(conn, target).await? {
         return Ok(None);
     }
     let Some(rules) = task_fact::copy_rules(conn, target).await? else { return Ok(None) };
-    if resume(conn, target).await?.is_some() {
-        return Ok(None);
+    if resume(conn, target).await?.is_none() {
+        return Ok(Some(CopyPlan { rules, is_replicating: false, chunks: chunk::load(conn, target).await? }));
     }
-    Ok(Some((rules, chunk::load(conn, target).await?)))
+    let detached = table_stream::detached_tables(conn, target).await?;
+    let mut chunks = chunk::load_unfinished(conn, target).await?;
+    chunks.retain(|chunk| !detached.contains(&chunk.table));
+    Ok((!chunks.is_empty()).then_some(CopyPlan { rules, is_replicating: true, chunks }))
 }
 
 /// Whether a start has left something to do that no worker has done.

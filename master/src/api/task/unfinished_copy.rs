@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use dm_config::SubtaskConfig;
+use dm_config::{SubtaskConfig, subtask::copy_rules::CopyConflict};
 use dm_fence::ChunkState;
 use dm_model::SubtaskId;
 use dm_precheck::gather::meta_tables;
-use dm_store::source_position;
+use dm_store::source_position::{self, CopyPlan};
 
 use crate::{error::Error, tables};
 
@@ -22,14 +22,25 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
             let _closed = conn.disconnect().await;
             Ok(plan?)
         };
-        let Some((rules, chunks)) = tables::in_target(subtask, Box::pin(read)).await? else { continue };
+        let Some(CopyPlan { rules, is_replicating, chunks }) = tables::in_target(subtask, Box::pin(read)).await? else {
+            continue;
+        };
         // Without copied rows, the worker makes a new plan.
-        if chunks.iter().all(|chunk| chunk.state == ChunkState::Planned) {
+        if !is_replicating && chunks.iter().all(|chunk| chunk.state == ChunkState::Planned) {
             continue;
         }
-        let mut names = if subtask.mode.reads_dump() { BTreeSet::new() } else { tables::replicated(subtask).await? };
+        // After the first round, `table copy` or a task update adds tables.
+        let mut names = if is_replicating || subtask.mode.reads_dump() {
+            BTreeSet::new()
+        } else {
+            tables::replicated(subtask).await?
+        };
         names.extend(chunks.into_iter().map(|chunk| chunk.table));
-        if let Some(conflict) = rules.conflict(subtask, names)? {
+        while let Some(conflict) = rules.clone().conflict(subtask, names.clone())? {
+            // A task update has added it since the rules were stored.
+            if is_replicating && matches!(&conflict, CopyConflict::Added(table) if names.remove(table)) {
+                continue;
+            }
             return Err(Error::CopyRules { source_id: subtask.id.source.clone(), conflict });
         }
     }

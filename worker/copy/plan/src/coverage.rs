@@ -7,6 +7,7 @@ mod locator;
 
 use std::collections::BTreeMap;
 
+pub use dm_copy_order::chunk_key::can_locate;
 use dm_ddl::table::{Column, DataType, Table, standard_name};
 use dm_fence::Restart;
 use dm_model::TableName;
@@ -25,11 +26,6 @@ pub enum Coverage {
 
 /// The source tables whose copy is not finished.
 pub type Unfinished = BTreeMap<TableName, Coverage>;
-
-/// Whether the table's rows can be placed in ranges of its chunk key. If not, it must be copied from one read view.
-pub fn can_locate(table: &Table) -> bool {
-    Locator::new(table, &[]).is_some()
-}
 
 /// Whether chunk bounds of `before` select the same rows in `after`, as when an INT becomes a BIGINT. True if neither
 /// has a chunk key.

@@ -26,7 +26,6 @@ pub mod coverage;
 pub mod dump;
 pub mod duplicates;
 pub mod ledger;
-pub mod order;
 pub mod position;
 pub mod probe;
 pub mod ranges;
@@ -35,8 +34,11 @@ pub mod secondary_indexes;
 mod select;
 mod text_protocol;
 
-use dm_ddl::table::{Column, DataType, IndexKind, Table};
-use dm_row::mapping::{self, index_columns};
+pub use dm_copy_order::{
+    self as order,
+    chunk_key::{ChunkKey, Order},
+};
+use dm_row::mapping;
 
 use self::bound::Bound;
 pub use self::text_protocol::RAW_MARK;
@@ -69,69 +71,6 @@ pub enum Error {
     Literal(#[from] dm_row::literal::Error),
     #[error(transparent)]
     Mapping(#[from] mapping::Error),
-}
-
-/// Whether DM can sort key values in the same order as the server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
-    /// One integer column: chunks can be computed from the server's estimates of ranges.
-    Integer,
-    /// Integers, dates and binary strings: DM can determine which chunk contains a key.
-    Known,
-    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk contains a key.
-    Server,
-}
-
-/// The key by which a table is split into chunks: the primary key, or else the first NOT NULL unique key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChunkKey {
-    /// Indexes into the table definition's columns, in the key's order.
-    pub columns: Vec<usize>,
-    pub order: Order,
-    /// The name of the index, as the server knows it.
-    pub index: String,
-    /// Whether the server finds the next few rows after a key cheaply. It scans the index from its start for a range of
-    /// a leading ENUM or SET column, and sorts the whole range if the index mixes ASC and DESC.
-    pub is_seekable: bool,
-}
-
-impl ChunkKey {
-    /// `None` if the table has no suitable key; it is then read in one scan.
-    pub fn of(table: &Table) -> Option<Self> {
-        table.unique_keys().find_map(|index| {
-            let whole = index.parts.iter().all(|part| part.prefix.is_none());
-            let names = index_columns(index).filter(|names| whole && !names.is_empty())?;
-            let columns: Vec<(usize, &Column)> = names.iter().map(|name| table.column(name)).collect::<Option<_>>()?;
-            let not_null = columns.iter().all(|(_, column)| !column.nullable) || index.kind == IndexKind::Primary;
-            let order = match columns.as_slice() {
-                [(_, column)] if is_integer(&column.data_type) => Order::Integer,
-                columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
-                _ => Order::Server,
-            };
-            let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
-            let is_seekable = !matches!(columns.first()?.1.data_type, DataType::Enum { .. } | DataType::Set { .. })
-                && index.parts.iter().zip(index.parts.iter().skip(1)).all(|(a, b)| a.descending == b.descending);
-            let columns = columns.iter().map(|(at, _)| *at).collect();
-            not_null.then_some(Self { columns, order, index: name, is_seekable })
-        })
-    }
-}
-
-fn is_integer(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
-}
-
-fn has_known_order(data_type: &DataType) -> bool {
-    is_integer(data_type)
-        || matches!(
-            data_type,
-            DataType::Year
-                | DataType::Date
-                | DataType::DateTime { .. }
-                | DataType::Timestamp { .. }
-                | DataType::Binary { .. }
-                | DataType::VarBinary { .. }
-        )
 }
 
 /// The server's estimate of a table's size.

@@ -15,10 +15,12 @@ mod dm_load;
 pub mod dump;
 pub mod error;
 mod first_round;
+mod full_mode;
 mod identity;
 mod indexes;
 mod load;
 mod options;
+mod own_rows;
 mod pages;
 mod plan;
 mod planned_table;
@@ -35,6 +37,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_config::task::TaskMode;
 use dm_copy_plan::{Chunk, ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
 use dm_ddl::table::Table;
 use dm_fence::ProgressRow;
@@ -68,6 +71,8 @@ const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_micros(300);
 /// the target, where the next owner finds them.
 #[derive(Debug)]
 pub struct Copier {
+    /// Lets `task-mode: full` use rounds. The caller must have checked that the binlog has no gaps.
+    pub may_use_binlog: bool,
     ledger: Arc<Mutex<Ledger>>,
     estimated: Arc<Mutex<Estimated>>,
     indexes: Arc<PendingIndexes>,
@@ -100,6 +105,8 @@ pub struct Round<'a> {
     ownership: &'a Ownership,
     stop: &'a Stop,
     kind: RoundKind,
+    /// Whether replication keeps the copied rows current, so that a round may end before the copy does.
+    follows_binlog: bool,
     options: CopyOptions,
     /// The stored definitions of the planned tables.
     known: BTreeMap<TableName, PlannedTable>,
@@ -131,6 +138,7 @@ struct Estimated {
 impl Copier {
     pub fn new(ownership: &Ownership) -> Self {
         Self {
+            may_use_binlog: false,
             ledger: Arc::default(),
             estimated: Arc::default(),
             indexes: Arc::new(PendingIndexes::new(ownership)),
@@ -193,6 +201,11 @@ impl<'a> Round<'a> {
             ownership,
             stop,
             kind,
+            follows_binlog: match kind {
+                RoundKind::First => ownership.config.mode == TaskMode::All,
+                RoundKind::Later | RoundKind::TableCopy => true,
+                RoundKind::Repair => false,
+            },
             options: CopyOptions::of(&ownership.config)?,
             known: BTreeMap::new(),
             prefilled: BTreeSet::new(),
@@ -228,16 +241,6 @@ impl<'a> Round<'a> {
 
     fn ledger(&self) -> std::sync::MutexGuard<'a, Ledger> {
         locked(&self.copier.ledger)
-    }
-
-    /// Whether replication keeps the copied rows current, so that a round may end before the copy does.
-    fn follows_binlog(&self) -> bool {
-        let mode = self.ownership.config.mode;
-        match self.kind {
-            RoundKind::First => mode.has_sync() && !mode.reads_dump(),
-            RoundKind::Later | RoundKind::TableCopy => true,
-            RoundKind::Repair => false,
-        }
     }
 
     /// The planned source tables by their target table.
@@ -299,7 +302,9 @@ fn show_duplicates(cell: &StatusCell, ledger: &Mutex<Ledger>) {
 
 fn show(cell: &StatusCell, load: LoadView) {
     cell.update(|view| {
-        view.progress.location.clone_from(&load.location);
+        if view.replication().is_none() {
+            view.progress.location.clone_from(&load.location);
+        }
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;
         // `PendingIndexes` publishes this part.

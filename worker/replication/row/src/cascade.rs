@@ -7,7 +7,6 @@
 //!
 //! An *action* is the DELETE or UPDATE that a cascade passes down.
 
-mod link;
 mod sql;
 #[cfg(test)]
 mod tests;
@@ -18,12 +17,10 @@ use std::{
     sync::Arc,
 };
 
+pub use dm_copy_order::link::{CascadeAction, Link, Literal};
 use dm_model::TableName;
 
-pub use self::{
-    link::{CascadeAction, Link, Literal},
-    walk::{CascadeStep, Walk},
-};
+pub use self::walk::{CascadeStep, Walk};
 
 /// The foreign keys of the source that change rows, by parent table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -36,7 +36,6 @@ use dm_runtime::{Tasks, clock};
 use dm_subtask::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
-    status::UnitView,
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -413,7 +412,7 @@ impl Driver {
     /// look like a busy worker.
     fn mark_probed(&self, time: Option<UnixMillis>) {
         self.ownership.context.cell.update(|view| {
-            if let UnitView::Sync(sync) = &mut view.unit_view
+            if let Some(sync) = view.replication_mut()
                 && self.stream == StreamId::MAIN
             {
                 sync.probed_at = time;

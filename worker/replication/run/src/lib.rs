@@ -38,19 +38,22 @@ use self::{streams::Streams, trailing_copy::TrailingCopy};
 
 /// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It also runs the
 /// remaining rounds of the full copy. `on_copied` is called when that is complete, or at once without one.
+/// `task-mode: full` is finished at that point.
 pub async fn run(
-    ownership: Ownership,
+    ownership: Arc<Ownership>,
     copier: Copier,
     stop: &Stop,
     on_copied: impl FnOnce(&Ownership),
 ) -> Result<UnitEnd, EarlyEnd> {
-    let ownership = Arc::new(ownership);
     let is_copying = ownership.copy.as_ref().is_some_and(|copy| copy.is_running);
     if !is_copying {
         announce(&ownership, &ownership.takeover.taken.resume);
     }
     let streams = async {
         let begin = start::find(&ownership).await?;
+        if is_copying {
+            ownership.context.cell.announce(|view| status::begin(view, &begin.resume));
+        }
         info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
         Streams::new(Arc::clone(&ownership), begin, copier, stop).await
     };
@@ -63,6 +66,10 @@ pub async fn run(
     let replicate = async {
         if is_copying {
             let Some(resume) = streams.finish_copy().await? else { return Ok(UnitEnd::Drained) };
+            if !ownership.config.mode.has_sync() {
+                ownership.context.cell.update(|view| view.between_rounds = None);
+                return Ok(UnitEnd::Finished);
+            }
             announce(&ownership, &resume);
         }
         on_copied(&ownership);

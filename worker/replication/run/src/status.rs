@@ -18,7 +18,7 @@ use dm_replication::{
 };
 use dm_subtask::{
     counters::SubtaskMetrics,
-    status::{ProgressView, StatusView, SyncView, UnitView},
+    status::{ProgressView, StatusView, SyncView},
 };
 
 /// Rates are averages over this time: short enough to follow changes, long enough not to jump.
@@ -75,8 +75,8 @@ pub(super) fn begin(cell: &mut StatusView, resume: &Resume) {
         // the target has lost commits, so it is further behind than we knew
         cell.progress.applied_until = None;
     }
-    cell.unit_view = UnitView::Sync(SyncView {
-        source: cell.sync().map(|sync| sync.source.clone()).unwrap_or_default(),
+    cell.show_replication(SyncView {
+        source: cell.replication().map(|sync| sync.source.clone()).unwrap_or_default(),
         synced: resume.location.clone(),
         total_rows: cell.counts.n_rows_synced,
         io_bytes: cell.counts.n_bytes_read,
@@ -130,7 +130,7 @@ pub(super) fn show(
     let elapsed_ms = monotonic_ms.saturating_sub(totals.started_ms).max(1);
     let is_synced = source.error.is_none() && is_caught_up(status, source);
     let remaining_bytes = if is_synced { Some(0) } else { remaining_bytes(&applied.position, source) };
-    let last_source = cell.sync().map(|sync| sync.source.clone()).unwrap_or_default();
+    let last_source = cell.replication().map(|sync| sync.source.clone()).unwrap_or_default();
     let view = SyncView {
         source: if source.location.is_empty() { last_source } else { source.location.clone() },
         synced: applied.clone(),
@@ -153,13 +153,16 @@ pub(super) fn show(
         },
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
-        probed_at: cell.sync().and_then(|sync| sync.probed_at),
+        probed_at: cell.replication().and_then(|sync| sync.probed_at),
         ..SyncView::default()
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
-    let detached_until = std::mem::take(&mut cell.progress.detached_until);
-    cell.unit_view = UnitView::Sync(view);
-    cell.progress = ProgressView { applied_until, detached_until, ..progress(status) };
+    cell.show_replication(view);
+    let mut before = std::mem::take(&mut cell.progress);
+    if cell.load().is_none() {
+        before = ProgressView { detached_until: before.detached_until, ..ProgressView::default() };
+    }
+    cell.progress = ProgressView { applied_until, ..progress(status, before) };
     // the lag left over from before a pause is not a valid sample
     if let Some(lag_ms) = cell.lag_ms(now).filter(|_| has_spoken(source)) {
         metrics.observe("syncer_replication_lag", &[], lag_ms as f64 / 1_000.0);
@@ -168,12 +171,12 @@ pub(super) fn show(
 }
 
 /// The progress that is reported to the DM-master leader. It includes only what the target has acknowledged.
-fn progress(status: &Status) -> ProgressView {
+fn progress(status: &Status, before: ProgressView) -> ProgressView {
     ProgressView {
         low_watermark: status.reached.low_watermark.0,
         location: status.reached.location.clone(),
         source_ts_ms: status.reached.src_ts.map_or(0, |ts| ts.0),
-        ..ProgressView::default()
+        ..before
     }
 }
 
@@ -252,7 +255,7 @@ fn blocked_text(blocked: &Blocked) -> String {
             "the end of a large transaction in the binlog, which shows whether it is rolled back".to_owned()
         }
         Blocked::SchemaDdl(table) => format!("the main stream to pass a DDL of {table} or of its schema"),
-        Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
+        Blocked::OtherStream => "a catch-up stream or a copy to reach the same position".to_owned(),
         Blocked::Memory => "the target: the memory limit for transactions in flight is reached".to_owned(),
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),
         Blocked::Ending => "the end of what was read, to stop there".to_owned(),

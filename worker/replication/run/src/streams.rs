@@ -100,6 +100,7 @@ pub(super) struct Streams {
     commands: UserCommands,
     source_end: watch::Receiver<SourceEnd>,
     totals: Totals,
+    last_shown: Option<view::LastShown>,
     tasks: Tasks,
 }
 
@@ -184,6 +185,7 @@ impl Streams {
             laps: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), last_command),
             source_end,
+            last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
             tasks,
             ownership,
@@ -279,6 +281,7 @@ impl Streams {
             Box::pin(self.steer_copy()).await?;
             self.start_round();
         }
+        self.show_during_round();
         self.clean_up().await?;
         if self.config.merges.is_sharded {
             self.lock.ask(&self.core, &self.ownership);

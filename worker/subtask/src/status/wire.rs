@@ -138,11 +138,9 @@ fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
 fn replication_in_copy(view: &StatusView, replication: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let mut status = pb::SyncStatus { synced: false, ..sync(view, replication, now) };
     if moves(view) && view.is_in_round() {
-        // A closed stream measures nothing.
-        "the end of the copy's round".clone_into(&mut status.blocked_on);
-        (status.recent_rps, status.recent_tps, status.open_appliers, status.busy_appliers) = (0, 0, 0, 0);
-        (status.remaining_bytes, status.remaining_seconds) = (-1, -1);
-        (status.master_binlog, status.master_binlog_gtid) = Default::default();
+        let is_indexing = view.load().is_some_and(LoadView::is_indexing);
+        status.blocked_on = if is_indexing { "an index build" } else { "the end of the copy's round" }.to_owned();
+        (status.recent_rps, status.recent_tps, status.remaining_seconds) = (0, 0, -1);
     }
     status
 }

@@ -7,7 +7,8 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use dm_binlog::Value;
-use dm_ddl::table::{DataType, IndexKind, Table};
+use dm_copy_order::chunk_key::{Cast, comparisons};
+use dm_ddl::table::Table;
 use dm_row::{
     change::LiteralRow,
     literal::{Error, LiteralPlan, text::push_hex},
@@ -15,9 +16,8 @@ use dm_row::{
 };
 
 use crate::{
-    Chunk, ChunkKey,
+    Chunk,
     bound::{Bound, compare_literals},
-    has_known_order,
 };
 
 /// Ranges of a chunk key, compiled for one table definition.
@@ -41,7 +41,7 @@ struct KeyColumn {
     at: usize,
     plan: LiteralPlan,
     /// The SQL before and after a literal that gives it the column's type. `None` if DM knows the order.
-    cast: Option<(String, String)>,
+    cast: Option<Cast>,
 }
 
 #[derive(Debug)]
@@ -53,8 +53,8 @@ struct Key {
 impl Locator {
     /// `None` if keys of this table cannot be placed, or if the bounds have another number of columns.
     pub fn new(table: &Table, ranges: &[Chunk]) -> Option<Arc<Self>> {
-        let key = ChunkKey::of(table).filter(|key| !is_ambiguous(table, key))?;
-        let columns: Vec<_> = key.columns.iter().map(|at| KeyColumn::new(table, *at)).collect::<Option<_>>()?;
+        let column = |(at, cast)| KeyColumn { at, plan: LiteralPlan::of_source(table, &table.columns[at]), cast };
+        let columns = Vec::from_iter(comparisons(table)?.into_iter().map(column));
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let fits = bounds.all(|bound| bound.literals.len() == columns.len());
         fits.then(|| Arc::new(Self { columns, ranges: ranges.to_vec() }))
@@ -90,45 +90,7 @@ impl Locator {
     }
 }
 
-/// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a tracked definition may
-/// list them in another order than SHOW CREATE TABLE.
-fn is_ambiguous(table: &Table, key: &ChunkKey) -> bool {
-    let others = || table.indexes.iter().filter(|index| index.name != key.index).cloned().collect();
-    table.index(&key.index).is_some_and(|index| index.kind != IndexKind::Primary)
-        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some()
-}
-
 impl KeyColumn {
-    fn new(table: &Table, at: usize) -> Option<Self> {
-        // A generated value changes with other columns, even in a DDL or a cascade.
-        let column = table.columns.get(at).filter(|column| column.generated.is_none())?;
-        let cast_as = |name: &str| Some(("CAST(".to_owned(), format!(" AS {name})")));
-        let cast = match &column.data_type {
-            known if has_known_order(known) => None,
-            // Their bounds are numbers. The 64th member of a SET is a sign bit in comparisons.
-            DataType::Enum { .. } | DataType::Bit { .. } => None,
-            DataType::Set { members } if members.len() < 64 => None,
-            DataType::Decimal { .. } => Some(Default::default()),
-            DataType::Time { .. } => cast_as("TIME(6)"),
-            DataType::Uuid => cast_as("UUID"),
-            DataType::Inet4 => cast_as("INET4"),
-            DataType::Inet6 => cast_as("INET6"),
-            DataType::Char { .. } | DataType::VarChar { .. } => {
-                let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
-                let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-                if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
-                    return None;
-                }
-                // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
-                let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-                Some((format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")))
-            }
-            // FLOAT(M,D) is compared with a tolerance, and TEXT is sorted by a prefix.
-            _ => return None,
-        };
-        Some(Self { at, plan: LiteralPlan::of_source(table, column), cast })
-    }
-
     fn write(&self, row: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
         match (row.get(self.at), self.plan.charset()) {
             (None | Some(Value::Null), _) => return Err(Error::Type { found: "null", data_type: "of a key" }),

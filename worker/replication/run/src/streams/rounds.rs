@@ -6,10 +6,15 @@
 
 mod task;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_copy::{Copier, MAX_FAILED_ROUNDS, N_WRITERS, RoundKind};
 use dm_copy_plan::{
+    Chunk,
     coverage::{Coverage, Unfinished},
     position::SnapshotPosition,
 };
@@ -20,6 +25,7 @@ use dm_model::{
 };
 use dm_replication::{
     engine::{Blocked, Input, ReaderPause},
+    table_copy::Error,
     table_stream::{TableState, TableStream, TargetRows},
 };
 use dm_schema::StoredTableDef;
@@ -110,6 +116,11 @@ impl Rounds {
 
     pub(super) fn is_unfinished(&self, table: &TableName) -> bool {
         self.unfinished.contains_key(table)
+    }
+
+    /// Whether the target has all keys of the table, and rounds have yet to replace some of its rows.
+    pub(super) fn overwrites(&self, table: &TableName) -> bool {
+        matches!(self.unfinished.get(table), Some(Coverage::Ranges(ranges)) if *ranges == [Chunk::ALL])
     }
 
     /// Takes what was just read from the target. While chunks are written, that may already be outdated.
@@ -227,7 +238,10 @@ impl Streams {
             return;
         }
         let stream_of = |table| self.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy);
-        let Some((first, stream)) = rounds.unfinished.keys().find_map(|it| Some((it, stream_of(it)?))) else { return };
+        // A table that keeps failing must not starve the others.
+        let turn = rounds.failure.as_ref().map_or(0, |(_, n)| n.saturating_sub(MAX_REFUSALS)) as usize;
+        let mut applied = rounds.unfinished.keys().filter_map(|it| Some((it, stream_of(it)?))).cycle();
+        let Some((first, stream)) = applied.nth(turn) else { return };
         let mut tables =
             BTreeSet::from_iter(rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned());
         // After a failure the groups take turns, so that the error suspends only the one that causes it.
@@ -268,9 +282,14 @@ impl Streams {
     }
 
     async fn advance_round(&mut self) -> Result<(), EarlyEnd> {
+        let is_unsafe = self.running.main().is_some_and(|main| main.status.safe_mode)
+            && self.rounds.running.iter().flat_map(|it| &it.tables).any(|it| self.rounds.overwrites(it));
         let Some(round) = &mut self.rounds.running else { return Ok(()) };
         let stream = round.stream;
         match std::mem::replace(&mut round.phase, Phase::Preparing) {
+            Phase::Advancing(_, Some(_)) if is_unsafe => {
+                round.outcome = Some(Err(Report::from(Error::in_safe_mode()).into()))
+            }
             Phase::Requested(request) => {
                 round.stop_at = Some(request.position.clone());
                 round.phase = Phase::Advancing(request, None);
@@ -332,7 +351,10 @@ impl Streams {
         else {
             return Err(EarlyEnd::End(UnitEnd::Fenced));
         };
-        start::store_point(&self.ownership, first, point).await?;
+        start::store_point(&self.ownership, first, point.clone()).await?;
+        if let Some(shown) = self.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
+            shown.close_at(point);
+        }
         tables.retain(|table| self.core.stream_of(table) == Some(stream));
         if stream != StreamId::MAIN {
             self.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
@@ -376,14 +398,16 @@ impl Streams {
     }
 
     /// An error of the full copy pauses the subtask. One of a table copy suspends only its tables.
-    async fn on_round_failure(&mut self, mut tables: Vec<TableName>, mut error: Report) -> Result<(), EarlyEnd> {
+    async fn on_round_failure(&mut self, mut tables: Vec<TableName>, error: Report) -> Result<(), EarlyEnd> {
         let rounds = &mut self.rounds;
         let n_failures = rounds.failure.take().map_or(1, |(_, n)| n.saturating_add(1));
         if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
             return Err(error.into());
         }
         warn!(%error, n_failures, "a round of the copy has failed");
-        let n_tries = if self.config.merges.is_sharded { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
+        let planner = self.core.copy_planner();
+        let n_tries =
+            if tables.iter().any(|it| planner.is_merged(it)) { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
         if error.retry == Retry::Backoff || n_failures < n_tries {
             rounds.failure = Some((error, n_failures));
             rounds.due_at += rounds.pauses.after_failure();
@@ -392,15 +416,27 @@ impl Streams {
         rounds.pauses = PAUSES;
         tables.retain(|it| rounds.is_unfinished(it) && self.core.row(it).is_none_or(TableStream::is_on_its_way));
         warn!(tables = log_field::list(&tables), "tables are suspended");
-        error.workaround = error.workaround.replace("`resume-task`", "`table resume`");
-        self.suspend(&tables, Vec::new(), |row| row.reason.state = TableState::Refused(Box::new(error.clone()))).await
+        let error = Error::of_round(error);
+        let states = BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
+        // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
+        let change = |row: &mut TableStream| {
+            if row.is_on_its_way() {
+                row.reason.state = states[&row.table].clone();
+            }
+        };
+        self.suspend(&tables, Vec::new(), change).await
     }
 
     /// Lets DDL and replication wait for deferred indexes where they must, and ends the full copy.
     async fn steer_first_copy(&mut self) -> Result<(), EarlyEnd> {
         let copier = Arc::clone(&self.rounds.copier);
         let are_built = copier.indexes().are_built()?;
-        self.rounds.waits_for_indexes = copier.blocks_replication();
+        // `task-mode: full` ends at the position of its last view, with all tables in the main stream.
+        let ends = !self.ownership.config.mode.has_sync();
+        let has_all_rows = self.rounds.unfinished.is_empty()
+            && !self.rounds.is_running()
+            && !(ends && self.core.rows().any(TableStream::is_detached));
+        self.rounds.waits_for_indexes = copier.blocks_replication() || (ends && has_all_rows);
         if self.rounds.waits_for_indexes {
             self.close_running().await?;
         }
@@ -411,13 +447,13 @@ impl Streams {
                 self.close_stream(stream).await?;
             }
         }
-        if self.rounds.unfinished.is_empty() && !self.rounds.is_running() {
+        if has_all_rows {
             copier.indexes().build_all();
             if are_built {
                 // The streams have cached target definitions without the indexes.
                 self.close_running().await?;
                 copier.end_reports().await;
-                (self.rounds.is_first_copy, self.rounds.waits_for_indexes) = (false, false);
+                (self.rounds.is_first_copy, self.rounds.waits_for_indexes) = (false, ends);
                 info!("full copy complete");
             }
         }

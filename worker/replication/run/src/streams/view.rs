@@ -4,13 +4,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_fence::StreamId;
+use dm_fence::{ReadPoint, StreamId};
 use dm_insight::profile::{Binlog, Probe};
 use dm_model::error::{Report, Retry};
 use dm_replication::engine::Status;
 use dm_runtime::clock;
-use dm_subtask::status::{Pause, StatusCell, UnitView};
-use tokio::time::timeout;
+use dm_subtask::status::{Pause, StatusCell};
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::{Streams, suspended_tables::SuspendedTables};
@@ -18,8 +18,34 @@ use crate::{driver::TargetWaits, status};
 
 /// If the appliers end within this time after an error, the error need not be shown earlier.
 const SOON: Duration = Duration::from_secs(2);
+/// How often the status is updated while the main stream is closed.
+const REFRESH: Duration = Duration::from_millis(250);
+
+/// The main stream's last status. It stands in for the stream during a round of the full copy.
+pub(super) struct LastShown {
+    status: Status,
+    at: Instant,
+}
+
+impl LastShown {
+    /// The stream is closed, and has committed everything up to `point`.
+    pub(super) fn close_at(&mut self, point: ReadPoint) {
+        let status = &mut self.status;
+        status.read = point.location.clone();
+        (status.reached.low_watermark, status.reached.location) = (point.number, point.location);
+        (status.n_transactions_in_flight, status.n_bytes_in_flight, status.lag.oldest_uncommitted) = (0, 0, None);
+        (status.n_appliers_open, status.n_appliers_busy) = (0, 0);
+    }
+}
 
 impl Streams {
+    /// Keeps the lag, the backlog and the detached tables current while no stream reports.
+    pub(super) fn show_during_round(&mut self) {
+        if self.rounds.stops_all_streams() && self.last_shown.as_ref().is_some_and(|it| it.at.elapsed() >= REFRESH) {
+            self.show(None);
+        }
+    }
+
     pub(super) fn on_status(&mut self, stream: StreamId, status: Status, waits: TargetWaits) {
         let Some(handle) = self.running.get_mut(stream) else { return };
         let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
@@ -45,10 +71,10 @@ impl Streams {
 
     /// Updates the status that users and the leader see.
     fn show(&mut self, probe: Option<Box<Probe>>) {
-        let Some(main) = self.running.main() else { return };
-        if self.rounds.is_first_copy() {
-            return;
-        }
+        let main = self.running.main();
+        let last = self.last_shown.take().map(|it| it.status);
+        let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
+        self.last_shown = self.rounds.is_first_copy().then(|| LastShown { status: status.clone(), at: Instant::now() });
         let source = self.source_end.borrow().clone();
         let tables = SuspendedTables {
             ownership: &self.ownership,
@@ -57,8 +83,7 @@ impl Streams {
             copy: self.copy.as_ref(),
             rounds: &self.rounds,
         };
-        let detached = tables.list(&main.status, &source);
-        let mut status = main.status.clone();
+        let detached = tables.list(&status, &source);
         if let Some((number, location)) =
             self.running.oldest_detached(&self.core).filter(|(number, _)| *number <= status.reached.low_watermark)
         {
@@ -70,7 +95,7 @@ impl Streams {
         let mut running_ddls = self.lock.texts();
         running_ddls.extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
-        let awaited_ddl = explain_stall(&main.waits);
+        let awaited_ddl = main.and_then(|it| explain_stall(&it.waits));
         let validation = self.ownership.validator.status();
         let behind = self.core.rows().filter(|row| row.is_detached());
         let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
@@ -84,7 +109,7 @@ impl Streams {
                 let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
                 totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
             }
-            if let UnitView::Sync(sync) = &mut view.unit_view {
+            if let Some(sync) = view.replication_mut() {
                 sync.profile = Arc::new(totals.profiler.profile());
                 if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());

@@ -2,6 +2,18 @@
 //!
 //! Replication finds the grandchildren of a deleted row through the child rows in the target. So a table is begun only
 //! when the tables through which cascades reach it are finished (exactly-once.md, "Foreign keys that change rows").
+//! The copier and the precheck share these rules.
+//!
+//! ```
+//! use dm_copy_order::{CopyOrder, ForeignKeys, OneView};
+//!
+//! let (_, _, table) = dm_ddl::table::parse_create("CREATE TABLE log (line TEXT)", Default::default()).unwrap();
+//! let name = dm_model::TableName::new("shop", "log");
+//! assert_eq!(CopyOrder::new([(&name, &table)], ForeignKeys::Replayed).one_view(&name), Some(OneView::NoKey));
+//! ```
+
+pub mod chunk_key;
+pub mod link;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,9 +22,11 @@ use std::{
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
-use dm_row::cascade::{CascadeAction, Cascades, Link};
 
-use crate::{ChunkKey, coverage::can_locate};
+use self::{
+    chunk_key::{ChunkKey, can_locate},
+    link::{CascadeAction, Link},
+};
 
 /// How the source's foreign keys take effect in the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +52,7 @@ impl fmt::Display for OneView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoKey => "it has no key at which to resume",
-            Self::KeyType => "its key has a data type whose ranges DM cannot compare",
+            Self::KeyType => "DM cannot compare ranges of its key",
             Self::Cycle => "its foreign keys form a cycle",
             Self::CascadingKey => "ON UPDATE CASCADE may change its key",
         })
@@ -114,9 +128,10 @@ fn parents(tables: &[(&TableName, &Table)], keys: ForeignKeys) -> BTreeMap<Table
         }
         ForeignKeys::Replayed => {
             let links = Vec::from_iter(tables.iter().flat_map(|(name, table)| Link::all(name, table)));
-            let cascades = Cascades::new(links.clone());
+            let mut by_parent: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
             for (link, action) in links.iter().flat_map(|link| link.possible_actions().map(move |it| (link, it))) {
-                for (next, _) in cascades.followers(&link.child, &action) {
+                for next in by_parent.get(&link.child).into_iter().flatten().filter(|it| it.action(&action).is_some()) {
                     parents.entry(next.child.clone()).or_default().push(link.child.clone());
                 }
             }
