@@ -56,8 +56,8 @@ pub async fn open(
 ) -> Result<ReadView, Error> {
     let mut lock = ReadLock::new(&source.rows, consistency, tables, show);
     loop {
-        let opened = if source.has_replica {
-            Box::pin(on_replica::try_open(source, n, consistency, tables, &lock)).await?
+        let opened = if let Some(subtask) = &source.replica_user {
+            Box::pin(on_replica::try_open(source, subtask, n, consistency, &lock)).await?
         } else {
             Box::pin(try_open(&source.connector, &source.facts, n, consistency, &lock)).await?
         };

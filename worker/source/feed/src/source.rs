@@ -31,7 +31,8 @@ pub struct Source {
     pub connector: Connector,
     /// The server that rows are read from: the `read-replica`, else the same as `connector`.
     pub rows: Connector,
-    pub(crate) has_replica: bool,
+    /// With a `read-replica`: the subtask, all of whose tables the replica must have.
+    pub(crate) replica_user: Option<Arc<SubtaskConfig>>,
     pub facts: ServerFacts,
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
@@ -84,7 +85,7 @@ impl Source {
                 .read_replica
                 .as_ref()
                 .map_or_else(|| connector.clone(), |it| Connector::new(it, Purpose::SourceRead)),
-            has_replica: config.read_replica.is_some(),
+            replica_user: config.read_replica.is_some().then(|| Arc::new(config.clone())),
             connector,
             facts,
             charsets,

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
-use dm_config::task::extra_args::SnapshotConsistency;
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, error::Retry};
+use dm_config::{SubtaskConfig, task::extra_args::SnapshotConsistency};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry};
 use dm_mysql::{Connector, inspector::Inspector, text::literal};
 use dm_read_replica::{Pair, Prefix, Problem};
 use tracing::info;
@@ -29,9 +29,9 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 /// `None`: the replica is too busy to be locked.
 pub(super) async fn try_open(
     source: &Source,
+    subtask: &SubtaskConfig,
     n: usize,
     consistency: SnapshotConsistency,
-    tables: &[TableName],
     lock: &ReadLock<'_>,
 ) -> Result<Option<ReadView>, Error> {
     let config = source.rows.config();
@@ -39,12 +39,15 @@ pub(super) async fn try_open(
     let mut replica = Box::pin(Inspector::connect(config)).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
+    // The caller lists the tables on the replica, and would not miss one that only the primary has.
+    let listed = pair.primary.table_names().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
+    let tables = Vec::from_iter(subtask.taken_in(listed).map_err(|it| dm_mysql::Error::caller(Retry::Never, it))?);
     let mut gtids = GtidSet::empty(source.flavor);
     for _ in 0..TRIES {
         let start = start(&mut pair).await?;
         let show = || lock.show(format!("the replica {}:{}, which is catching up", config.host, config.port));
         pair.catch_up(CATCH_UP_LIMIT, show).await?;
-        pair.check_tables(tables).await?;
+        pair.check_tables(&tables).await?;
         let opened = Box::pin(super::try_open(&source.rows, pair.replica.facts(), n, consistency, lock)).await?;
         let Some(ReadView { mut readers, location, .. }) = opened else { return Ok(None) };
         if dm_mysql::facts(&mut readers[0]).await?.identity() != pair.replica.facts().identity() {
