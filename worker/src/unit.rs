@@ -141,18 +141,25 @@ async fn run_units(
     resolved: &ResolvedSubtask,
     stop: &Stop,
 ) -> Result<UnitEnd, EarlyEnd> {
-    let copier = dm_copy::Copier::new(&ownership);
+    let mut copier = dm_copy::Copier::new(&ownership);
+    copier.may_use_binlog =
+        ownership.config.mode == TaskMode::Full && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
     if ownership.config.mode.has_load() {
         Box::pin(copier.begin(&mut ownership, stop)).await?;
         dm_subtask::fail_point::pass("unit-change");
     }
-    if !ownership.config.mode.has_sync() {
-        return Ok(Box::pin(validation::compare_copy(&ownership, stop)).await);
+    let ownership = Arc::new(ownership);
+    if ownership.config.mode.has_sync() || ownership.copy.as_ref().is_some_and(|copy| copy.is_running) {
+        let (ownership, mut validator) = (Arc::clone(&ownership), None);
+        let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
+        let replicate =
+            |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });
+        let end = gap_watch::guard(resolved, stop, replicate).await?;
+        if !matches!(end, UnitEnd::Finished) {
+            return Ok(end);
+        }
     }
-    let mut validator = None;
-    let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
-    let replicate = |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });
-    gap_watch::guard(resolved, stop, replicate).await
+    Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }
 
 #[cfg(test)]

@@ -43,12 +43,8 @@ async fn ends_equal(pair: &Pair, schema: &str, run: Run, writer: Writer, columns
 }
 
 async fn same_tables(pair: &Pair, schema: &str) -> Result<()> {
-    let (there, here): (Vec<String>, Vec<String>) =
-        (Pair::tables(&pair.source, schema).await?, Pair::tables(&pair.target, schema).await?);
-    // A table that was renamed while no task ran stays in the target under its old name, too.
-    ensure!(there.iter().all(|name| here.contains(name)), "tables {there:?}, in the target {here:?}");
-    let n_left_behind = if schema == "swapped" { 1 } else { 0 };
-    ensure!(here.len() <= there.len() + n_left_behind, "tables {there:?}, in the target {here:?}");
+    let (there, here) = (Pair::tables(&pair.source, schema).await?, Pair::tables(&pair.target, schema).await?);
+    ensure!(there == here, "tables {there:?}, in the target {here:?}");
     Ok(())
 }
 
@@ -145,8 +141,7 @@ async fn hide_numbers(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
-/// A user who may not read InnoDB's list of tables cannot see that a table was emptied. So the table is copied again
-/// from its beginning.
+/// A user who may not read InnoDB's list of tables cannot see that a table was emptied. The binlog shows it.
 async fn emptied_unseen(kind: ServerKind) -> Result<()> {
     let (pair, schema) = (Pair::start(kind).await?, "unseen");
     hide_numbers(&pair).await?;
@@ -199,8 +194,8 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
     for (schema, others, alter) in [
         ("earlier", Others::BeforeThePlan, None),
         ("since", Others::Since, None),
-        ("earlier_and_altered", Others::BeforeThePlan, Some("ADD COLUMN extra INT")),
-        ("since_and_altered", Others::Since, Some("ADD COLUMN extra INT")),
+        ("earlier_and_altered", Others::BeforeThePlan, Some("DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)")),
+        ("since_and_altered", Others::Since, Some("DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)")),
     ] {
         println!("{schema}");
         let statements = Kind::Integer.create(schema, N_ROWS);

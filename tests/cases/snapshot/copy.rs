@@ -1,8 +1,7 @@
 //! The target gets exactly the rows of the source, also if the copy is interrupted or taken over, or its user has few
 //! privileges.
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dm_copy_plan::table_filter::TableFilter;
+use anyhow::{Result, bail, ensure};
 use dm_subtask::{
     end::{EarlyEnd, UnitEnd},
     status::UnitView,
@@ -11,6 +10,8 @@ use dm_tests::ServerKind;
 use mysql_async::prelude::Queryable;
 
 use super::fixture::{BIG, Bench, wait_until};
+
+const N_POSITIONS: &str = "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk";
 
 async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 3, rows: 5000").await?;
@@ -35,10 +36,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20, "tables were split");
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''").await? == 5);
-    ensure!(
-        finished.copied.filters.len() == 5
-            && finished.copied.filters.iter().all(|(_, test)| matches!(test, TableFilter::Single(_)))
-    );
+    ensure!(bench.number(N_POSITIONS).await? == 1);
     ensure!(!finished.location.position.is_empty());
     let views = bench.board.views();
     let UnitView::Load(load) = &views[0].1.unit_view else { bail!("{views:?}") };
@@ -47,7 +45,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     // A later run copies nothing and passes the same on to replication.
     bench.run_sql(&["DELETE FROM dst.bag"]).await?;
     let again = bench.copy(2).await?;
-    ensure!(again.location == finished.location && again.copied.filters.len() == 5);
+    ensure!(again.location == finished.location);
     ensure!(again.rows.iter().any(|row| row.low_watermark_location == finished.location));
     ensure!(bench.number("SELECT COUNT(*) FROM dst.bag").await? == 0);
     Ok(())
@@ -119,20 +117,17 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     let half = bench.number("SELECT COUNT(*) FROM dst.big").await?;
     ensure!((1..60_000).contains(&half), "{half} rows");
 
-    // These changes are made between the two snapshot positions. Replication applies them, because it knows the
-    // positions of the chunks.
+    // These changes are made between the two snapshot positions.
     bench.run_sql(&["UPDATE src.big SET n = -1 WHERE id IN (5, 59000)"]).await?;
     let finished = bench.copy(2).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM dst.big").await? == 60_000);
     let different =
         "SELECT COUNT(*) FROM src.big s LEFT JOIN dst.big d ON d.id = s.id WHERE NOT (s.v <=> d.v AND s.n <=> d.n)";
     ensure!(bench.number(different).await? == 1, "only the row that was read before its change differs");
-    let (_, test) = finished.copied.filters.first().context("a test")?;
-    let TableFilter::ByChunk { chunks, .. } = test else { bail!("{test:?}") };
-    let snapshot_positions: std::collections::BTreeSet<_> = chunks.iter().map(|(_, rank)| *rank).collect();
-    ensure!(snapshot_positions.len() == 2, "{chunks:?}");
-    let oldest = finished.copied.timeline.oldest().map(|snapshot_position| &snapshot_position.location);
-    ensure!(oldest == Some(&finished.location), "sync begins at the older one");
+    ensure!(bench.number(N_POSITIONS).await? == 2);
+    let oldest = bench.number("SELECT MIN(snap_off) FROM dm_meta.dm_snapshot_chunk").await?;
+    ensure!(finished.location.position.offset == oldest, "the older position is reported");
+    ensure!(finished.rows.iter().all(|row| row.low_watermark_location.is_empty()), "replication cannot start there");
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
     Ok(())
 }
@@ -210,9 +205,9 @@ async fn a_table_that_changed_while_nobody_copied_begins_again() -> Result<()> {
     ensure!(run.ended.await?.is_err());
     obstacle.disconnect().await?;
     bench.run_sql(&["ALTER TABLE src.big MODIFY n BIGINT", "ALTER TABLE dst.big MODIFY n BIGINT"]).await?;
-    let finished = bench.copy(2).await?;
+    bench.copy(2).await?;
     bench.same(&["big"]).await?;
-    ensure!(matches!(finished.copied.filters.as_slice(), [(_, TableFilter::Single(_))]), "{:?}", finished.copied);
+    ensure!(bench.number(N_POSITIONS).await? == 1);
     Ok(())
 }
 
@@ -263,8 +258,7 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     let run = bench.begin(1).await?;
     let begun = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'copying'";
     wait_until(|| async { Ok(bench.number(begun).await? == 1) }).await?;
-    let reader = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ROM `src`.`wide`%' AND command = 'Query' \
-                  AND info NOT LIKE '%processlist%'";
+    let reader = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_lock_structs = 0 ORDER BY trx_started";
     let id = bench.number(reader).await?;
     ensure!(id > 0, "the reader is not done");
     bench.run_sql(&["UPDATE src.wide SET v = 'later' WHERE id = 1", &format!("KILL {id}")]).await?;
@@ -272,15 +266,14 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     let finished = run.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"));
     // If an applier had to wait, the result of its COMMIT may be unknown. Then the next takeover reads its progress
     // rows again.
-    let finished = match finished {
-        Ok(finished) => finished,
-        Err(error) if error.to_string().contains("TakeOverAgain") => bench.copy(2).await?,
-        Err(error) => return Err(error),
-    };
+    if let Err(error) = finished {
+        ensure!(error.to_string().contains("TakeOverAgain"), error);
+        bench.copy(2).await?;
+    }
     ensure!(bench.number("SELECT COUNT(*) FROM dst.wide").await? == 180_000);
     let different = "SELECT COUNT(*) FROM src.wide s LEFT JOIN dst.wide d ON d.id = s.id WHERE NOT (s.v <=> d.v)";
     ensure!(bench.number(different).await? == 1);
-    ensure!(matches!(finished.copied.filters.as_slice(), [(_, TableFilter::ByChunk { .. })]), "{:?}", finished.copied);
+    ensure!(bench.number(N_POSITIONS).await? == 2);
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! A server whose schema `src` is copied to its schema `dst`. So the server itself can compare them.
+//! The copy reads no binlog, so nothing brings older rows up to date after an interruption.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::ProgressRow;
 use dm_model::{ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TaskName};
 use dm_subtask::{
@@ -38,7 +38,6 @@ pub(crate) struct Run {
 #[derive(Debug)]
 pub(crate) struct FinishedCopy {
     pub(crate) location: Location,
-    pub(crate) copied: Copied,
     pub(crate) rows: Vec<ProgressRow>,
 }
 
@@ -75,7 +74,7 @@ impl Bench {
 
     pub(crate) fn context(&self, epoch: u64) -> Result<(UnitContext, ResolvedSubtask)> {
         let port = self.server.port();
-        let head = config_text::task_head("copy", "all", &config_text::database(port));
+        let head = config_text::task_head("copy", "full", &config_text::database(port));
         let task_yaml = format!(
             "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, route-rules: [r], mydumper-config-name: d}}\n\
              block-allow-list: {{ba: {{do-dbs: [src]}}}}\n\
@@ -121,9 +120,9 @@ impl Bench {
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let told = stop.clone();
         let ended = tokio::spawn(async move {
-            dm_copy::run(&mut ownership, &told).await?;
-            let FullCopy { location, copied, .. } = ownership.copy.take().expect("a complete copy is handed over");
-            Ok(FinishedCopy { location, copied, rows: ownership.takeover.taken.rows })
+            dm_copy::Copier::new(&ownership).begin(&mut ownership, &told).await?;
+            let FullCopy { location, .. } = ownership.copy.take().expect("a complete copy is handed over");
+            Ok(FinishedCopy { location, rows: ownership.takeover.taken.rows })
         });
         Ok(Run { stop, ended })
     }

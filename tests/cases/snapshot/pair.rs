@@ -21,6 +21,7 @@ pub(crate) struct Pair {
     pub(crate) lines: String,
     /// Further keys of its instance, for example `route-rules: [r]`.
     pub(crate) instance: String,
+    pub(crate) mode: &'static str,
 }
 
 impl Pair {
@@ -30,7 +31,8 @@ impl Pair {
             Server::start(source, options),
             Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
         )?;
-        let pair = Self { source, target, target_port: None, lines: String::new(), instance: String::new() };
+        let pair =
+            Self { source, target, target_port: None, lines: String::new(), instance: String::new(), mode: "all" };
         let mut root = pair.source.root().await?;
         for epoch in 1..=4 {
             root.query_drop(format!("CREATE USER reader{epoch} IDENTIFIED BY 'dm'")).await?;
@@ -45,7 +47,7 @@ impl Pair {
     pub(crate) fn task_yaml(&self, schema: &str, dump: &str) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
         let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
-        let head = config_text::task_head(schema, "all", &config_text::database(port));
+        let head = config_text::task_head(schema, self.mode, &config_text::database(port));
         format!(
             "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, validator-config-name: v{instance}}}\n\
              block-allow-list: {{ba: {{do-dbs: [{schema}]}}}}\n\

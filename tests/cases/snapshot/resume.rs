@@ -116,7 +116,6 @@ async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
     let pair = Pair::start(ServerKind::MariaDb).await?;
-    // the copy of the first table continues, and that of the second begins again
     for (schema, key) in [("by_number", "INT"), ("by_text", "VARCHAR(20)")] {
         let source = [
             format!("CREATE DATABASE {schema}"),
@@ -148,6 +147,42 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
         pair.catch_up(&second).await?;
         pair.same(schema, "t", "id, v").await?;
         second.drain().await?;
+    }
+    Ok(())
+}
+
+/// `task-mode: full` brings copied rows up to date if it can use the binlog, and otherwise leaves them as they are.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MariaDb).await?;
+    pair.mode = "full";
+    pair.source.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM reader3"]).await?;
+    for (schema, epoch, dump, n_current) in [
+        ("rounds", 2, "max-view-age: 1s", 2),
+        ("denied", 3, "", 1),
+        ("filtered", 2, "where: 'id > 0'", 1),
+        ("purged", 2, "", 1),
+    ] {
+        pair.on_source(&[
+            &format!("CREATE DATABASE {schema}"),
+            &format!("CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT seq id, 0 n FROM {schema}.seq_1_to_30000"),
+        ])
+        .await?;
+        let dump = format!("threads: 1, {dump}");
+        let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
+        let first = pair.run(schema, 1, &dump)?;
+        pair.until_copied(&first, schema, "t", 1).await?;
+        first.abort().await;
+        gate.open().await?;
+        pair.on_source(&[&format!("UPDATE {schema}.t SET n = 1 WHERE id IN (1, 30000)")]).await?;
+        if schema == "purged" {
+            let purge = || async { Ok(pair.on_source(&["RESET MASTER TO 100"]).await.ok()) };
+            dm_tests::wait::until("the end of the binlog's readers", super::pair::LIMIT, purge).await?;
+        }
+        let end = pair.run(schema, epoch, &dump)?.ended.await?;
+        ensure!(matches!(end, dm_subtask::end::UnitEnd::Finished), "{schema}: {end:?}");
+        let found = pair.target.text(&format!("SELECT CONCAT(COUNT(*), ' ', SUM(n)) FROM {schema}.t")).await?;
+        ensure!(found == format!("30000 {n_current}"), "{schema}: {found}");
     }
     Ok(())
 }

@@ -175,17 +175,14 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
     Ok(())
 }
 
-/// A shard is altered while nobody copies. If it was copied completely, the DDL comes with the binlog. If it was not
-/// read yet, earlier changes would be read with the wrong table definition.
+/// A shard is altered while nobody copies. Whether or not it is copied, the DDL needs a `shard-mode`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
     // There is one reader, so when some rows of the second table are copied, the first one with its 4,000 rows is
     // finished.
-    for (schema, begun, altered, n_written, code) in
-        [("early", "s2", "s1", 20_000, 60021), ("late", "s1", "s2", 5_000, 60052)]
-    {
+    for (schema, begun, altered, n_written) in [("early", "s2", "s1", 20_000), ("late", "s1", "s2", 5_000)] {
         pair.lines = format!(
             "routes: {{r: {{schema-pattern: {schema}, table-pattern: \"s*\", target-schema: {schema}, target-table: m}}}}\n"
         );
@@ -208,7 +205,7 @@ async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<(
         gate.open().await?;
         pair.on_source(&[&format!("ALTER TABLE {schema}.{altered} ADD COLUMN more INT")]).await?;
         let failure = pair.run(schema, 2, "threads: 1, rows: 2000")?.failure().await.context(schema)?;
-        ensure!(failure.report.code == code, "{schema}: {:?}", failure.report);
+        ensure!(failure.report.code == 60021, "{schema}: {:?}", failure.report);
     }
     Ok(())
 }
@@ -221,4 +218,40 @@ async fn shards_of_mariadb_read_at_two_snapshot_positions_become_one_table() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn shards_of_mysql_read_at_two_snapshot_positions_become_one_table() -> Result<()> {
     shards_read_at_two_snapshot_positions_become_one_table(ServerKind::MySql).await
+}
+
+/// Cascades are executed only into a marked shard. So it needs one view and begins again, while an unmarked one resumes.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MariaDb).await?;
+    pair.instance = "route-rules: [r]".to_owned();
+    let mark = "extract-table: {table-regexp: 's(.*)', target-column: shard}";
+    for (schema, mark, n_restarts) in [("unmarked", "", 0), ("marked", mark, 1)] {
+        pair.lines = format!(
+            "routes: {{r: {{schema-pattern: {schema}, table-pattern: 's*', target-schema: {schema}, target-table: m, {mark}}}}}\n"
+        );
+        let create = format!("CREATE DATABASE {schema}");
+        pair.on_source(&[&create]).await?;
+        pair.target.execute(&[&create, &format!("CREATE TABLE {schema}.m (id INT KEY, p INT, shard INT)")]).await?;
+        for (table, ids) in [("s1", "seq_1_to_100"), ("s2", "seq_101_to_30000")] {
+            let key = format!("FOREIGN KEY (p) REFERENCES {schema}.{table} (id) ON DELETE CASCADE");
+            pair.on_source(&[
+                &format!("CREATE TABLE {schema}.{table} (id INT KEY, p INT, {key})"),
+                &format!("INSERT INTO {schema}.{table} SELECT seq, NULL FROM {schema}.{ids}"),
+            ])
+            .await?;
+        }
+        let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
+        let first = pair.run(schema, 1, "threads: 1")?;
+        pair.until_copied(&first, schema, "s2", 1).await?;
+        first.abort().await;
+        gate.open().await?;
+        pair.on_source(&[&format!("DELETE FROM {schema}.s2 WHERE id IN (101, 30000)")]).await?;
+        let second = pair.run(schema, 2, "threads: 1")?;
+        pair.catch_up(&second).await?;
+        ensure!(second.cell.read().progress.restarted_tables.len() == n_restarts, "{schema}");
+        ensure!(pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.m")).await? == 29_998, "{schema}");
+        second.drain().await?;
+    }
+    Ok(())
 }

@@ -132,8 +132,8 @@ on_pairs!(a_replica_takes_over_in_the_middle_of_a_copy:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The copy ends on a replica, at a lower sequence number than it began with. Replication stops between the two snapshots, at
-/// a high number of another server id, and goes on from the first server.
+/// Replication continues a copy on a replica, and stops before the second round at a high number of another server id.
+/// The copy ends on the first server, at a lower sequence number than it began with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -143,7 +143,7 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     write_as(&bench.source, [0, 77, 900_000], "INSERT INTO app.cold VALUES (4, 4)").await?;
     write_as(&bench.source, [0, 78, 1], "ALTER TABLE app.cold ADD UNIQUE (v)").await?;
     caught_up(&bench.source, &replica).await?;
-    // The second snapshot has this row, so it must not be replicated.
+    // This row is not covered, so it must arrive through the copy alone.
     let last_of_copy = "INSERT INTO app.big VALUES (50000, 1)";
     write_as(&replica, [0, 78, 2], last_of_copy).await?;
     // The target refuses the ALTER for now.
@@ -156,8 +156,6 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     ensure!(bench.number_on_target(n_there).await? > 0, "replication stands between the snapshots: {report:?}");
     bench.on_target(&["DELETE FROM app.cold WHERE id = 3"]).await?;
     bench.source_port = None;
-    let report = bench.spawn().await?.failure().await?.report;
-    ensure!(report.code == 60032 && report.message.contains("0-78-2"), "{report:?}");
     write_as(&bench.source, [0, 78, 2], last_of_copy).await?;
     write_as(&bench.source, [0, 79, 1], "INSERT INTO app.big VALUES (50001, 1)").await?;
     let run = bench.begin().await?;

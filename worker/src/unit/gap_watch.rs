@@ -54,7 +54,7 @@ async fn first_gap(subtask: &ResolvedSubtask) -> BinlogGap {
     }
 }
 
-async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<Option<BinlogGap>> {
+pub(super) async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<Option<BinlogGap>> {
     // `all` only skips the precheck; accepting lost changes takes the item's own name.
     let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
     let mut conn = Connector::new(&subtask.config.from, Purpose::Check).connect().await?;

@@ -40,7 +40,7 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     if !ownership.config.mode.has_source() {
         return UnitEnd::Finished;
     }
-    let location = ownership.copy.as_ref().map(|copy| copy.location.clone()).unwrap_or_default();
+    let location = ownership.context.cell.read().load().map(|load| load.location.clone()).unwrap_or_default();
     let subtask = subtask(ownership, Replication::CopyOnly(location));
     tokio::select! {
         biased;

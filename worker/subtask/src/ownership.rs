@@ -123,7 +123,7 @@ impl Ownership {
     /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
     /// the target does not check foreign keys.
     pub fn applies_cascades(&self) -> bool {
-        self.config.mode.has_sync() && !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
+        !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
     }
 
     /// Writes through an applier of this ownership; `row` is its progress row as it is in the target.

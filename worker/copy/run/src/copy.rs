@@ -63,7 +63,7 @@ const TRANSACTION_BYTES: usize = 4 << 20;
 const TRANSACTION_ROWS: usize = 10_000;
 /// Each time the target refuses a transaction as too large, both limits shrink to a quarter, at most this often.
 const MAX_SHRINKS: u32 = 4;
-/// A table without a key cannot be continued in the middle. So a drain waits this long for its end, which is shorter
+/// A table that needs one view cannot be continued later. So a drain waits this long for its end, which is shorter
 /// than the time that a drain has.
 const KEYLESS_GRACE: Duration = Duration::from_secs(8);
 /// Transactions that are read and not yet written, for each pair of connections.
@@ -420,7 +420,7 @@ async fn write_chunk(
 ) -> WriteEnd {
     let stop = async {
         round.stop.requested().await;
-        if copy.key().is_none() {
+        if copy.key().is_none() || round.tables.get(copy.mapping().source()).is_some_and(|it| it.one_view.is_some()) {
             tokio::select! {
                 () = round.stop.kill.cancelled() => {}
                 () = tokio::time::sleep(KEYLESS_GRACE) => {}

@@ -72,19 +72,36 @@ impl Round<'_> {
             (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
             view.unit_view = UnitView::Load(LoadView::default());
         });
-        self.ignore_start_time().await?;
         let stored = SnapshotPosition { server: resume.source_uuid.clone(), location: resume.location.clone() };
         let oldest = self.ledger().oldest_position().filter(|_| resume.location.is_empty());
-        locked(&self.copier.estimated).view = oldest.map_or(stored, |(position, _)| position);
+        let start = oldest.map_or(stored, |(position, _)| position);
+        if self.copier.may_use_binlog && is_fresh {
+            match self.unless_stopped(Box::pin(self.reason_for_one_view(&start))).await?? {
+                Some(reason) => info!(reason, "the copy keeps one read view"),
+                None => self.follows_binlog = true,
+            }
+        }
+        // The next view follows a catch-up. Until then, a copy without estimates would look complete.
+        if self.follows_binlog && self.ledger().has_copied_rows() {
+            let list = async { self.list(&mut self.ownership.source.rows.connect().await?).await };
+            if let Ok(tables) = self.unless_stopped(Box::pin(list)).await? {
+                self.estimate(&tables, &start);
+            }
+        }
+        locked(&self.copier.estimated).view = start;
+        self.ignore_start_time().await?;
         if resume.location.is_empty() && config.mode.reads_dump() {
             Box::pin(load::plan::ensure(self)).await?;
         }
         self.copier.begin_reports();
-        if resume.location.is_empty() || !config.mode.has_sync() {
+        if resume.location.is_empty() || !(config.mode.has_sync() || self.follows_binlog) {
             Box::pin(self.copy_rows()).await?;
         }
         self.start_builders().await?;
         let has_all_rows = self.ledger().is_complete();
+        if !has_all_rows && resume.location.is_empty() {
+            Box::pin(self.note_other_writers()).await?;
+        }
         let is_running = !(has_all_rows && self.wait_for_indexes().await?);
         let position = locked(&self.copier.estimated).view.clone();
         if resume.location.is_empty() {
@@ -108,7 +125,7 @@ impl Round<'_> {
 
     /// Marks a `--start-time` as used: the copied rows need exactly the binlog that follows their view.
     async fn ignore_start_time(&mut self) -> Result<(), EarlyEnd> {
-        let note = self.ownership.context.assignment.start_time_note().filter(|_| self.follows_binlog());
+        let note = self.ownership.context.assignment.start_time_note().filter(|_| self.follows_binlog);
         if note.is_none() {
             return Ok(());
         }
@@ -123,7 +140,7 @@ impl Round<'_> {
         let mut error = None;
         for n_failures in 0.. {
             let has_rows = self.ledger().has_copied_rows();
-            if has_rows && (self.follows_binlog() || self.ledger().is_complete()) {
+            if has_rows && (self.follows_binlog || self.ledger().is_complete()) {
                 break;
             }
             if n_failures == MAX_FAILED_ROUNDS {

@@ -119,7 +119,8 @@ impl Round<'_> {
         let (indexes, since) = (&self.copier.indexes, Instant::now());
         indexes.build_all();
         while !indexes.are_built()? {
-            if self.follows_binlog() && since.elapsed() > self.ownership.config.dump.max_view_age {
+            let config = &self.ownership.config;
+            if self.follows_binlog && config.mode.has_sync() && since.elapsed() > config.dump.max_view_age {
                 return Ok(false);
             }
             self.unless_stopped(sleep(POLL / 10)).await?;

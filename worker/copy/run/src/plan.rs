@@ -33,8 +33,13 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::{
-    Estimated, Round, RoundKind, View, copy::locked, error::Error, identity::TableIdentity,
-    planned_table::PlannedTable, source, target,
+    Estimated, Round, RoundKind, View,
+    copy::locked,
+    error::Error,
+    identity::TableIdentity,
+    own_rows::{self, ALL_ROWS, Shards},
+    planned_table::PlannedTable,
+    source, target,
 };
 
 /// Rows that one DELETE removes while a table is emptied.
@@ -48,6 +53,8 @@ pub(super) struct RoutedTable {
     pub(super) target: RouteTarget,
     /// No other table of this task feeds the target table, neither from this source nor from another. Other tasks may.
     pub(super) is_alone: bool,
+    /// The SQL condition for its rows in the target table, if they can be distinguished from those of other shards.
+    pub(super) own_rows: Option<String>,
 }
 
 /// The plan of one table before it is stored.
@@ -77,7 +84,10 @@ impl Round<'_> {
             let has_others = self.ownership.others.way_to(&target.table) != Reachability::None;
             let is_alone = !has_others && n_feeders.get(&target.table) == Some(&1);
             let identity = identities.remove(&entry.name).unwrap_or_default();
-            (entry.name.clone(), RoutedTable { entry, identity, target, is_alone })
+            (
+                entry.name.clone(),
+                RoutedTable { entry, identity, target, is_alone, own_rows: is_alone.then(|| ALL_ROWS.to_owned()) },
+            )
         });
         Ok(with_feeders.collect())
     }
@@ -90,7 +100,7 @@ impl Round<'_> {
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<Vec<TableName>, EarlyEnd> {
-        self.order = self.order_of(view);
+        self.order = Box::pin(self.order_of(view, to)).await?;
         let ledger = self.ledger().clone();
         if self.kind == RoundKind::First && !ledger.has_copied_rows() {
             let from = &mut view.readers[0];
@@ -102,6 +112,9 @@ impl Round<'_> {
             self.plan_tables(view, &old, &all, to, writer).await?;
             return Ok(all);
         }
+        let all = Vec::from_iter(view.tables.keys().cloned());
+        let mut own = Box::pin(own_rows::conditions(self.ownership, all, Shards::Any, to)).await?;
+        view.tables.iter_mut().for_each(|(name, routed)| routed.own_rows = own.remove(name));
         let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
         let (listed, mut gone): (Vec<_>, Vec<_>) = unfinished.partition(|it| view.tables.contains_key(it));
         let (mut ready, mut again) = (Vec::new(), Vec::new());
@@ -123,7 +136,7 @@ impl Round<'_> {
             again.extend((obstacle.is_some() || needs_split).then(|| name.clone()));
             ready.push(name);
         }
-        if self.follows_binlog() {
+        if self.follows_binlog {
             // Any other may have been renamed just after the view's position, or be between the two renames of gh-ost.
             if let Some(table) = gone.iter().find(|it| ready.is_empty() && !self.dropped.contains(it)) {
                 return Err(Error::Missing { table: table.clone() }.into());
@@ -146,19 +159,26 @@ impl Round<'_> {
         Ok(ready)
     }
 
-    fn order_of(&self, view: &View) -> CopyOrder {
+    async fn order_of(&self, view: &View, to: &mut Conn) -> Result<CopyOrder, Error> {
         let keys = match checks_foreign_keys(&self.ownership.config) {
             true => ForeignKeys::Checked,
-            false if self.ownership.applies_cascades() => ForeignKeys::Replayed,
+            false if self.follows_binlog && self.ownership.applies_cascades() => ForeignKeys::Replayed,
             false => ForeignKeys::Ignored,
         };
-        CopyOrder::new(view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def)), keys)
+        let mut tables = Vec::from_iter(view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())));
+        if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty()) {
+            let all = Vec::from_iter(view.tables.keys().cloned());
+            let own = own_rows::conditions(self.ownership, all, Shards::Current, to).await?;
+            // No cascade is executed into an unmarked shard.
+            tables.iter_mut().filter(|(name, _)| !own.contains_key(*name)).for_each(|(_, it)| it.foreign_keys.clear());
+        }
+        Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys))
     }
 
     /// Whether the table is read by one scan, at whose keys the copy cannot resume.
     pub(super) fn needs_one_view(&self, name: &TableName, table_def: &Table) -> bool {
         ChunkKey::of(table_def).is_none()
-            || (self.follows_binlog()
+            || (self.follows_binlog
                 && (self.order.one_view(name).is_some() || self.untracked.contains(name))
                 && !self.ledger().chunks(name).any(|it| it.is_replicated))
     }
@@ -336,21 +356,6 @@ impl Round<'_> {
         Ok(deletes)
     }
 
-    /// Whether this task has written all rows of the target table.
-    pub(super) async fn owns_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<bool, Error> {
-        let (known, n_written) = (self.known.get(name), self.ledger().n_written(name));
-        // A RENAME may have brought the older rows of another target table.
-        let may_be_renamed = n_written == 0 && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
-        let n_ours = match known {
-            _ if !routed.is_alone || may_be_renamed || known.is_some_and(|it| !it.found_empty) => 0,
-            _ if self.kind == RoundKind::First => n_written,
-            Some(known) if n_written > 0 && self.needs_one_view(name, &known.table_def) => n_written,
-            // Replication has inserted an unknown number of rows.
-            Some(_) | None => return Ok(true),
-        };
-        Ok(!target::has_more_than(to, &routed.target.table, n_ours).await?)
-    }
-
     /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
     /// Returns whether the target table has no rows afterwards.
     pub(super) async fn clear(
@@ -374,7 +379,7 @@ impl Round<'_> {
             then: then.as_ref(),
             now: &translated(now),
             target: there.as_ref(),
-            is_alone: routed.is_alone,
+            is_alone: routed.is_alone && routed.own_rows.as_deref() == Some(ALL_ROWS),
             is_partially_copied: self.ledger().is_partially_copied(name),
             is_empty,
             needs_binary: self.needs_binary(name, there.as_ref()),
@@ -394,8 +399,8 @@ impl Round<'_> {
                     .map_err(WriteRefusal::into_early_end)?;
             }
             Clearing::Delete => {
-                warn!(table = %name, %target, "emptying the target table to copy it again");
-                return self.delete_rows(target, writer).await;
+                warn!(table = %name, %target, "deleting the table's rows from the target to copy it again");
+                return self.delete_rows(routed, writer).await;
             }
         }
         Ok(true)
@@ -409,8 +414,11 @@ impl Round<'_> {
     }
 
     /// Returns false if rows are left because the view must not stay open any longer.
-    async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<bool, EarlyEnd> {
-        let (delete, since) = ([SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"))], Instant::now());
+    async fn delete_rows(&self, routed: &RoutedTable, writer: &mut Writer) -> Result<bool, EarlyEnd> {
+        // Without a condition, `owns_rows` has found the table empty, so its rows are another shard's.
+        let (target, Some(own)) = (&routed.target.table, &routed.own_rows) else { return Ok(true) };
+        let (delete, since) =
+            ([SqlWrite::new(format!("DELETE FROM {target} WHERE {own} LIMIT {EMPTY_ROWS}"))], Instant::now());
         while writer
             .write(&delete)
             .await
@@ -421,7 +429,7 @@ impl Round<'_> {
             if self.stop.is_requested() {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
-            if self.follows_binlog() && since.elapsed() > self.ownership.config.dump.max_view_age / 2 {
+            if self.follows_binlog && since.elapsed() > self.ownership.config.dump.max_view_age / 2 {
                 return Ok(false);
             }
         }

@@ -77,7 +77,7 @@ impl Round<'_> {
 
     /// A round for all tables of the source, before replication has begun.
     pub(super) async fn copy_all(&mut self) -> Result<RoundEnd, EarlyEnd> {
-        if self.follows_binlog() && self.splits.is_empty() {
+        if self.follows_binlog && self.splits.is_empty() {
             self.split(None).await?;
         }
         let view = match self.unless_stopped(Box::pin(self.open_view(None))).await? {
@@ -209,7 +209,7 @@ impl Round<'_> {
             let overwrites = self.ledger().chunks(&name).any(|it| it.is_replicated);
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
-                has_earlier_snapshot: !reads_dump && !self.follows_binlog() && may_move,
+                has_earlier_snapshot: !reads_dump && !self.follows_binlog && may_move,
                 // Two distinct rows may collide without this source showing it: another source may feed the target
                 // table (`way_to`), or the target has a unique key that the source lacks.
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
@@ -241,7 +241,7 @@ impl Round<'_> {
         for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {
             pairs.spawn(pair(Arc::clone(round), reader, self.writer(index)?));
         }
-        let (ownership, is_limited) = (self.ownership, self.follows_binlog());
+        let (ownership, is_limited) = (self.ownership, self.follows_binlog);
         let mut joined = Box::pin(self.join_pairs(round, pairs));
         let end = tokio::select! {
             biased;

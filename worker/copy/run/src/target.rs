@@ -252,8 +252,13 @@ pub(super) async fn table_def(to: &mut Conn, target: &TableName) -> Result<Optio
 }
 
 /// True when the target table has more rows than this. The server does not count further.
-pub(super) async fn has_more_than(to: &mut Conn, target: &TableName, n_rows: u64) -> Result<bool, Error> {
-    let sql = format!("SELECT 1 FROM {target} LIMIT {n_rows}, 1");
+pub(super) async fn has_more_than(
+    to: &mut Conn,
+    target: &TableName,
+    condition: &str,
+    n_rows: u64,
+) -> Result<bool, Error> {
+    let sql = format!("SELECT 1 FROM {target} WHERE {condition} LIMIT {n_rows}, 1");
     match to.query_first::<u8, _>(&sql).await {
         Ok(found) => Ok(found.is_some()),
         // No such schema, no such table.

@@ -153,15 +153,15 @@ impl Round<'_> {
         Ok(Listing { tables, statements })
     }
 
-    async fn list(&self, conn: &mut Conn) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
-        let Ownership { rules, online_ddl, source, config, .. } = self.ownership;
+    pub(crate) async fn list(&self, conn: &mut Conn) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
+        let Ownership { rules, online_ddl, source, .. } = self.ownership;
         match conn.query_drop("SET SESSION information_schema_stats_expiry = 0").await {
             // Only MySQL caches estimates.
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
         let tables = self.route(source::list(conn, rules, online_ddl.as_ref()).await?, identity::all(conn).await?)?;
-        if source.facts.lower_case_table_names == 0 || !config.mode.has_sync() {
+        if source.facts.lower_case_table_names == 0 {
             return Ok(tables);
         }
         // Replication looks chunks up by the names in row events.

@@ -220,7 +220,7 @@ pub struct StatusView {
     pub error_at: Option<BinlogPosition>,
     pub unit_view: UnitView,
     /// Replication while the unit is `Load`; see [`replication`](Self::replication).
-    pub(super) between_rounds: Option<SyncView>,
+    pub between_rounds: Option<SyncView>,
     /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
     pub copy_blocked_on: Option<String>,
     pub addresses: AddressesInUse,

@@ -1,0 +1,48 @@
+//! Decides whether `task-mode: full` copies in rounds. It does if replication yields the same rows as one read view.
+
+use dm_config::task::OnRefused;
+use dm_copy_plan::position::SnapshotPosition;
+use dm_feed::start_time;
+use dm_model::error::Retry;
+use dm_subtask::{end::EarlyEnd, ownership::Ownership};
+
+use crate::Round;
+
+impl Round<'_> {
+    /// Why the task keeps one view. Replication would begin at `start`, which is empty before the first row.
+    pub(super) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
+        let (Ownership { config, source, takeover, .. }, ledger) = (self.ownership, self.ledger().clone());
+        let facts = &source.facts;
+        if !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL" {
+            return Ok(Some("the source has no binlog with full row images"));
+        }
+        if self.options.filter.is_some() || !config.filters.is_empty() || !config.expression_filters.is_empty() {
+            return Ok(Some("`where` and filters make the copy and replication select different rows"));
+        }
+        if config.enable_relay || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend) {
+            return Ok(Some("the relay log and suspended tables need `task-mode: all`"));
+        }
+        if config.is_sharded() || self.list(&mut source.rows.connect().await?).await?.values().any(|it| !it.is_alone) {
+            return Ok(Some("tables may be merged"));
+        }
+        let is_newer = |row: &dm_fence::ChunkRow| {
+            let read_at =
+                row.snapshot.clone().map(|location| SnapshotPosition { server: row.server.clone(), location });
+            read_at.is_some_and(|it| !it.is_reached(&start.server, &start.location))
+        };
+        let has_newer_rows = ledger.tables().any(|table| ledger.chunks(table).any(is_newer));
+        if has_newer_rows || (ledger.has_copied_rows() && start.server != facts.server_uuid) {
+            return Ok(Some("rows were copied without replication, or from another server"));
+        }
+        let read = async {
+            let from = if ledger.has_copied_rows() { start.location.clone() } else { source.end_of_log().await? };
+            start_time::first_time(source, &from.position.file).await
+        };
+        match Box::pin(read).await {
+            Err(error) if error.retry == Retry::Backoff && !takeover.taken.resume.location.is_empty() => {
+                Err(error.into())
+            }
+            read => Ok(read.err().map(|_| "the binlog is purged, or the account cannot read it")),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Determines which rows of a target table come from one source table. Only those may be deleted when its copy begins
+//! again, and replication executes cascades only into tables whose rows it can identify.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_fence::Existence;
+use dm_model::{TableName, name::quote_identifier};
+use dm_mysql::text::literal;
+use dm_rules::{
+    other_sources::SourceRules,
+    reachability::Reachability,
+    shard_marks::{OtherWriters, ShardMarks},
+};
+use dm_store::fence::{table_def, task_fact};
+use dm_subtask::{end::EarlyEnd, ownership::Ownership};
+use mysql_async::Conn;
+
+use crate::{Round, RoundKind, error::Error, plan::RoutedTable, target};
+
+/// The condition for a target table that has a single source table.
+pub(crate) const ALL_ROWS: &str = "TRUE";
+
+/// Which shards count as writers of a target table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shards {
+    Current,
+    /// Also dropped ones whose rows remain, and those that another source may create at any time.
+    Any,
+}
+
+/// The SQL condition that selects exactly the table's rows in its target, for each table that has one. `tables` are all
+/// tables of this source. A source that has not started is assumed to have every table that its rules allow.
+pub(crate) async fn conditions(
+    ownership: &Ownership,
+    mut tables: Vec<TableName>,
+    shards: Shards,
+    to: &mut Conn,
+) -> Result<BTreeMap<TableName, String>, Error> {
+    let Ownership { target, others, rules, config, .. } = ownership;
+    // A table leaves `unseen` only when it is in `stored`.
+    let (unseen, stored) = (task_fact::unseen_tables(to, target).await?, table_def::tables_of_task(to, target).await?);
+    let stored_of = |source: &str| {
+        let all = stored.get(source).into_iter().flat_map(|it| &it.tables);
+        Vec::from_iter(all.filter(|(_, it)| **it != Existence::Gone).map(|(table, _)| table.clone()))
+    };
+    let fold = |name: &TableName| name.to_string().to_lowercase();
+    let (mut elsewhere, mut not_started) = (BTreeSet::new(), Vec::new());
+    for SourceRules { source, router, allowed } in others.rules() {
+        let source = source.as_str();
+        if !unseen.contains_key(source) && stored.get(source).is_none_or(|it| !it.is_copied) {
+            not_started.push((router, allowed));
+        }
+        for table in stored_of(source).iter().chain(unseen.get(source).into_iter().flatten()) {
+            elsewhere.extend(router.route_table(table, source).ok().map(|it| fold(&it.table)));
+        }
+    }
+    if shards == Shards::Any {
+        tables.extend(stored_of(config.id.source.as_str()));
+    }
+    let (mut marks, mut routes) = (ShardMarks::default(), BTreeMap::new());
+    for table in tables {
+        let Ok(route) = rules.router.route_table(&table, config.id.source.as_str()) else { continue };
+        marks.add(&table, &route.table, &route.extracted);
+        routes.insert(table, route);
+    }
+    routes.retain(|table, route| {
+        let target = &route.table;
+        let is_shared = others.name_table(target)
+            || elsewhere.contains(&fold(target))
+            || not_started.iter().any(|(router, allowed)| router.way_to(target, allowed) != Reachability::None)
+            || (shards == Shards::Any && config.is_sharded() && others.way_to(target) == Reachability::Route);
+        let writers = OtherWriters { in_this_source: false, in_other_sources: is_shared.then_some(others) };
+        marks.distinguish(&rules.router, table, target, writers)
+    });
+    let and = |sql, (column, value): &(String, String)| {
+        format!("{sql} AND {} = {}", quote_identifier(column), literal(value))
+    };
+    Ok(routes
+        .into_iter()
+        .map(|(table, route)| (table, route.extracted.iter().fold(ALL_ROWS.to_owned(), and)))
+        .collect())
+}
+
+impl Round<'_> {
+    /// Whether the table's copy can begin again without deleting a row that this task has not written for it.
+    pub(super) async fn owns_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<bool, Error> {
+        let (known, n_written) = (self.known.get(name), self.ledger().n_written(name));
+        let condition = routed.own_rows.as_deref().unwrap_or(ALL_ROWS);
+        let is_marked = condition != ALL_ROWS;
+        // A RENAME may have left rows with the mark of the old name, or brought the older rows of another target table.
+        if routed.own_rows.is_none() || (is_marked && n_written == 0 && !self.dropped.is_empty()) {
+            return Ok(!target::has_more_than(to, &routed.target.table, ALL_ROWS, 0).await?);
+        }
+        let may_be_renamed = n_written == 0 && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
+        let had_rows = may_be_renamed || known.is_some_and(|it| !it.found_empty);
+        // Otherwise replication has inserted an unknown number of rows.
+        let is_counted = self.kind == RoundKind::First
+            || (n_written > 0 && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
+        let n_ours = match (is_counted, had_rows) {
+            (false, false) => return Ok(true),
+            (true, _) if is_marked || !had_rows => n_written,
+            _ => 0,
+        };
+        Ok(!target::has_more_than(to, &routed.target.table, condition, n_ours).await?)
+    }
+
+    /// Stores which partially copied tables have received rows from outside the task. Once replication has begun, a
+    /// count no longer shows that.
+    pub(super) async fn note_other_writers(&mut self) -> Result<(), EarlyEnd> {
+        let (ownership, ledger) = (self.ownership, self.ledger().clone());
+        let mut to = self.target_conn().await?;
+        let own = conditions(ownership, Vec::new(), Shards::Any, &mut to).await?;
+        for mut row in table_def::load(&mut to, &ownership.target).await? {
+            let name = &row.table;
+            if ledger.is_partially_copied(name)
+                && !ledger.is_done(name)
+                && let Some(condition) = own.get(name)
+                && let Some(copied) = row.copied.as_mut().filter(|it| it.target_was_empty)
+                && let Ok(route) = ownership.rules.router.route_table(name, ownership.config.id.source.as_str())
+                && target::has_more_than(&mut to, &route.table, condition, ledger.n_written(name)).await?
+            {
+                copied.target_was_empty = false;
+                self.write(&[table_def::put(&ownership.target, &row)]).await?;
+            }
+        }
+        let _closed = to.disconnect().await;
+        Ok(())
+    }
+}
