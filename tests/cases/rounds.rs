@@ -1,0 +1,297 @@
+//! The full copy in rounds, while the source is written, altered and purged, and while workers die.
+//!
+//! A rate limit keeps the copy from finishing until a test lifts it, and the tests wait for rounds, not for time.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    Pair, Server, ServerKind, Version,
+    subtask::{LIMIT, Run},
+    wait,
+};
+use mysql_async::prelude::Queryable;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+const N_ROWS: u32 = 3000;
+const SHORT: &str = "max-view-age: 300ms";
+const MERGE: &str = "shard-mode: optimistic\n\
+                     routes: {r: {schema-pattern: app, table-pattern: 's_*', target-schema: app, target-table: s}}";
+
+/// A source with `tables`, each given with its columns and the values for row number `n`.
+async fn servers(
+    source: ServerKind,
+    target: impl Into<Version>,
+    gtid: bool,
+    tables: &[(&str, &str, &str)],
+) -> Result<Pair> {
+    dm_tests::subtask::log();
+    let mut pair = Pair::start(source, target, gtid).await?;
+    pair.mode = "all";
+    let numbers = Vec::from_iter((1..=N_ROWS).map(|n| format!("({n})"))).join(",");
+    let mut script = vec![
+        "CREATE DATABASE app CHARSET utf8mb4 COLLATE utf8mb4_general_ci".to_owned(),
+        "USE app".to_owned(),
+        "CREATE TEMPORARY TABLE numbers (n INT PRIMARY KEY)".to_owned(),
+        format!("INSERT INTO numbers VALUES {numbers}"),
+    ];
+    for (name, columns, values) in tables {
+        script.extend([
+            format!("CREATE TABLE {name} ({columns})"),
+            format!("INSERT INTO {name} SELECT {values} FROM numbers"),
+            format!("ANALYZE TABLE {name}"),
+        ]);
+    }
+    pair.on_source(&Vec::from_iter(script.iter().map(String::as_str))).await?;
+    Ok(pair)
+}
+
+/// Starts the subtask with `rate` rows per second. `limit` ends a round, and `more` has further sections.
+async fn start(pair: &mut Pair, rate: u32, limit: &str, more: &str) -> Result<Run> {
+    let rules = [("routes", ", route-rules: [r]"), ("filters", ", filter-rules: [f]")];
+    let rules = String::from_iter(rules.iter().filter(|(section, _)| more.contains(section)).map(|(_, key)| *key));
+    pair.instance = format!("mydumper: {{rows: 700, {limit}}}, loader: {{defer-indexes: always}}{rules}");
+    pair.sections = format!("throttle: {{copy-rows-per-second: {rate}}}\n{more}");
+    pair.spawn().await
+}
+
+/// Waits until `sql` returns a positive number in the target.
+async fn until(pair: &Pair, run: &Run, sql: &str) -> Result<()> {
+    let found = wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? > 0).then_some(())) });
+    tokio::select! {
+        found = found => found,
+        ended = run.until_view(sql, |_| false) => ended,
+    }
+}
+
+/// Waits until a chunk was copied from a view that has everything which the source has committed so far.
+async fn next_round(pair: &Pair, run: &Run) -> Result<()> {
+    let end = pair.source_end().await?.position;
+    let sql = format!(
+        "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE (snap_file, snap_off) >= ('{}', {})",
+        end.file, end.offset
+    );
+    until(pair, run, &sql).await
+}
+
+/// Runs random `statements` until `is_done`. Each `?` becomes a random key, and `@` the same one throughout.
+async fn write(mut session: mysql_async::Conn, statements: &[&str], is_done: &AtomicBool) -> Result<()> {
+    let mut random = StdRng::seed_from_u64(47);
+    session.query_drop("USE app").await?;
+    while !is_done.load(Ordering::Relaxed) {
+        let statement = statements[random.random_range(0..statements.len())];
+        let mut key = || random.random_range(1..N_ROWS + N_ROWS / 3).to_string();
+        let sql =
+            String::from_iter(statement.replace('@', &key()).split_inclusive('?').map(|it| it.replace('?', &key())));
+        for part in sql.split("; ") {
+            match session.query_drop(part).await {
+                // A duplicate key, or a missing parent.
+                Err(mysql_async::Error::Server(error)) if matches!(error.code, 1062 | 1452 | 1761 | 1762) => {}
+                outcome => outcome?,
+            }
+        }
+        // The pace leaves rows to copy and CPU time for the copy.
+        session.query_drop("DO SLEEP(0.005)").await?;
+    }
+    Ok(())
+}
+
+/// Copies under these writes. Kills the worker after every few rounds, and purges the binlogs that it has passed.
+async fn copy_under_writes(pair: &mut Pair, more: &str, statements: &[&str]) -> Result<Run> {
+    let (session, is_done) = (pair.source.session().await?, AtomicBool::new(false));
+    let copy = async {
+        for _ in 0..3 {
+            let run = start(pair, 400, SHORT, more).await?;
+            next_round(pair, &run).await?;
+            pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+            next_round(pair, &run).await?;
+            run.abort().await;
+            let purge = format!("PURGE BINARY LOGS TO '{}'", pair.source_end().await?.position.file);
+            pair.source.execute_as_root(&[&purge]).await?;
+        }
+        let logs: Vec<mysql_async::Row> = pair.source.session().await?.query("SHOW BINARY LOGS").await?;
+        ensure!(logs.len() <= 3, "the binlog of the first view was not purged: {logs:?}");
+        let run = start(pair, 3000, SHORT, more).await?;
+        run.until("the copy is complete", |_| true).await?;
+        is_done.store(true, Ordering::Relaxed);
+        Ok(run)
+    };
+    let (run, ()) = tokio::try_join!(Box::pin(copy), write(session, statements, &is_done))?;
+    pair.settle(&run).await?;
+    let view = run.view();
+    ensure!(view.duplicate_rows.is_empty() && view.counts.n_rows_diverged == 0, "{view:?}");
+    Ok(run)
+}
+
+async fn keys_and_cascades(source: ServerKind, target: impl Into<Version>, gtid: bool) -> Result<()> {
+    const CASCADE: &str = "ON DELETE CASCADE ON UPDATE CASCADE";
+    let child = |parent| format!("id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES {parent} (id) {CASCADE}");
+    let tables = [
+        (
+            "a_text",
+            "id VARCHAR(40) PRIMARY KEY, u INT UNIQUE, v INT, KEY (v)",
+            "CONCAT(ELT(1 + n % 3, 'ä', 'B', 'a'), MD5(n)), n, 0",
+        ),
+        ("z_root", "id INT PRIMARY KEY, u INT UNIQUE", "n, n"),
+        ("m_child", &child("z_root"), "n, n"),
+        ("b_grandchild", &child("m_child"), "n, n"),
+        ("n_keyless", "id INT, v INT, KEY (id)", "n, 0"),
+        ("o_tree", &child("o_tree"), "n, IF(n > 2000, n - 2000, NULL)"),
+    ];
+    let mut pair = servers(source, target, gtid, &tables).await?;
+    let statements = [
+        "UPDATE a_text SET id = CONCAT(ELT(1 + ? % 3, 'Ä', 'b', 'A'), MD5(-?)) WHERE u = ?",
+        "DELETE FROM a_text WHERE u = @; UPDATE a_text SET u = @ WHERE u = ?; INSERT INTO a_text VALUES (MD5(?), ?, 0)",
+        "XA START 'x'; UPDATE a_text SET v = v + 1 WHERE u BETWEEN @ AND @ + 9; XA END 'x'; XA PREPARE 'x'; DO SLEEP(0.01); XA COMMIT 'x'",
+        "UPDATE z_root SET id = ? WHERE id = ?",
+        "DELETE FROM z_root WHERE id = @; INSERT INTO z_root VALUES (@, ?); INSERT INTO m_child VALUES (@, @)",
+        "UPDATE m_child SET id = ?, p = ? WHERE id = ?",
+        "REPLACE INTO b_grandchild VALUES (?, ?)",
+        "UPDATE n_keyless SET v = v + 1 WHERE id = ?; INSERT INTO n_keyless VALUES (?, 0)",
+        "DELETE FROM o_tree WHERE id = ?",
+    ];
+    let _run = Box::pin(copy_under_writes(&mut pair, "", &statements)).await?;
+    pair.same(&["app"]).await
+}
+
+#[tokio::test]
+async fn moving_keys_cascades_and_xa_in_mariadb() -> Result<()> {
+    Box::pin(keys_and_cascades(ServerKind::MariaDb, ServerKind::MariaDb, false)).await
+}
+
+#[tokio::test]
+async fn moving_keys_cascades_and_xa_in_mysql() -> Result<()> {
+    Box::pin(keys_and_cascades(ServerKind::MySql, ServerKind::MySql, true)).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn moving_keys_cascades_and_xa_into_tidb() -> Result<()> {
+    Box::pin(keys_and_cascades(ServerKind::MySql, Version::TIDB, false)).await
+}
+
+async fn shards() -> Result<Pair> {
+    const COLUMNS: &str = "id CHAR(32) PRIMARY KEY, v INT";
+    servers(
+        ServerKind::MariaDb,
+        ServerKind::MariaDb,
+        true,
+        &[("s_1", COLUMNS, "MD5(n), n"), ("s_2", COLUMNS, "MD5(-n), n")],
+    )
+    .await
+}
+
+async fn ensure_merged(pair: &Pair, columns: &str) -> Result<()> {
+    let digest = async |server: &Server, from| {
+        server.text(&format!("SELECT CONCAT(COUNT(*), ' ', SUM(CRC32(CONCAT({columns})))) FROM {from} t")).await
+    };
+    let expected = digest(&pair.source, "(SELECT * FROM app.s_1 UNION ALL SELECT * FROM app.s_2)").await?;
+    let found = digest(&pair.target, "app.s").await?;
+    ensure!(found == expected, "{found} instead of {expected}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn rows_with_text_keys_move_between_shards() -> Result<()> {
+    let mut pair = shards().await?;
+    let statements = [
+        "DELETE FROM s_1 WHERE id = MD5(@); REPLACE INTO s_2 VALUES (MD5(@), ?)",
+        "DELETE FROM s_2 WHERE id = MD5(-@); REPLACE INTO s_1 VALUES (MD5(-@), ?)",
+        "UPDATE s_1 SET v = v + 1 WHERE id > MD5(?) LIMIT 5",
+    ];
+    let _run = Box::pin(copy_under_writes(&mut pair, MERGE, &statements)).await?;
+    ensure_merged(&pair, "id, v").await
+}
+
+#[tokio::test]
+async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> {
+    let mut pair = shards().await?;
+    let task = {
+        pair.instance = format!("mydumper: {{{SHORT}}}, route-rules: [r]");
+        pair.sections =
+            format!("throttle: {{copy-rows-per-second: 50}}\n{}", MERGE.replace("optimistic", "pessimistic"));
+        dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?
+    };
+    task.dmctl("start-task task.yaml").await?;
+    let has = async |sql: &str| {
+        wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? > 0).then_some(())) }).await
+    };
+    has("SELECT COUNT(*) FROM app.s").await?;
+    pair.on_source(&["ALTER TABLE app.s_1 CHANGE v w BIGINT", "UPDATE app.s_1 SET w = -w", "UPDATE app.s_2 SET v = 0"])
+        .await?;
+    has("SELECT COUNT(*) FROM app.s WHERE v = 0").await?;
+    pair.on_source(&["ALTER TABLE app.s_2 CHANGE v w BIGINT", "UPDATE app.s_2 SET w = 7"]).await?;
+    has("SELECT MIN(w) < 0 AND MAX(w) = 7 AND COUNT(*) < 6000 FROM app.s").await?;
+    task.dmctl("throttle t --copy-rows-per-second 0").await?;
+    task.until("the end of the validation", |it| it.finished_round > 0).await?;
+    ensure_merged(&pair, "id, w").await
+}
+
+#[tokio::test]
+async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
+    let columns = "id INT PRIMARY KEY, u INT NOT NULL, v INT, KEY v (v), KEY vu (v, u)";
+    let tables =
+        [("a", columns, "n, -n, 0"), ("b", columns, "n, n, 1"), ("c", columns, "n, n, 2"), ("d", columns, "n, n, 3")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    let run = start(&mut pair, 100, SHORT, "").await?;
+    next_round(&pair, &run).await?;
+    for (script, n_restarts) in [
+        ("ALTER TABLE a DROP KEY vu, ADD w INT DEFAULT 5 FIRST; UPDATE a SET w = id", 0),
+        ("ALTER TABLE a MODIFY id BIGINT; DELETE FROM a WHERE id % 7 = 0", 0),
+        ("TRUNCATE a; INSERT INTO a SELECT 1, id, -u, v FROM b; DROP TABLE d; CREATE TABLE e SELECT * FROM c", 0),
+        ("ALTER TABLE a DROP PRIMARY KEY, ADD PRIMARY KEY (u); UPDATE a SET v = 9", 1),
+        ("RENAME TABLE a TO x, b TO a, x TO b; UPDATE b SET v = id", 2),
+    ] {
+        pair.on_source(&Vec::from_iter(["USE app"].into_iter().chain(script.split("; ")))).await?;
+        next_round(&pair, &run).await?;
+        let restarted = run.view().progress.restarted_tables;
+        ensure!(restarted.values().map(|(n, _)| *n).sum::<u32>() == n_restarts, "{script}: {restarted:?}");
+    }
+    // The new table is complete, but its cascades pass through one that is not begun.
+    pair.on_source(&[
+        "USE app",
+        "ALTER TABLE c ADD FOREIGN KEY (u) REFERENCES a (id) ON DELETE CASCADE",
+        "CREATE TABLE f (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES c (id) ON DELETE CASCADE)",
+        "INSERT INTO f SELECT id FROM c",
+        "DELETE FROM a WHERE id % 100 = 0",
+    ])
+    .await?;
+    next_round(&pair, &run).await?;
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, "").await?;
+    pair.settle_same(&run, &["app"]).await?;
+    let indexes = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app'";
+    ensure!(pair.target.number(indexes).await? == pair.source.number(indexes).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_filter_keeps_deleted_rows_that_were_copied() -> Result<()> {
+    const FILTER: &str = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}";
+    let mut pair =
+        servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
+    let run = start(&mut pair, 20, SHORT, FILTER).await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM app.t WHERE id = 1").await?;
+    pair.on_source(&["UPDATE app.t SET v = 1", "DELETE FROM app.t WHERE id IN (1, 2999)"]).await?;
+    next_round(&pair, &run).await?;
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, FILTER).await?;
+    pair.settle(&run).await?;
+    let found = pair.target.text("SELECT CONCAT_WS(' ', MIN(id), COUNT(*), SUM(v)) FROM app.t").await?;
+    ensure!(found == "1 2999 2999", "{found}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_growing_history_list_ends_the_round() -> Result<()> {
+    for kind in [ServerKind::MariaDb, ServerKind::MySql] {
+        let mut pair = servers(kind, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
+        let run = start(&mut pair, 10, "max-history-growth: 100", "").await?;
+        let is_done = AtomicBool::new(false);
+        tokio::select! {
+            failed = write(pair.source.session().await?, &["UPDATE t SET v = v + 1 WHERE id = ?"], &is_done) => failed?,
+            found = until(&pair, &run, "SELECT COUNT(DISTINCT snap_off) > 1 FROM dm_meta.dm_snapshot_chunk") => found?,
+        }
+    }
+    Ok(())
+}
