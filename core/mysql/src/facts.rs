@@ -188,7 +188,8 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
     let hostname = text("hostname");
     let server_uuid = [text("server_uuid"), text("server_uid")]
         .into_iter()
-        .find(|uuid| !uuid.is_empty() && !is_tidb)
+        // MariaDB derives its ID from a MAC address, and reports `unknown` on a host without one.
+        .find(|uuid| !uuid.is_empty() && uuid != "unknown" && !is_tidb)
         .unwrap_or_else(|| format!("{hostname}:{port}"));
     ServerFacts {
         flavor: if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) },
@@ -258,6 +259,8 @@ mod tests {
         assert_eq!(facts_of("10.3.1-MariaDB", &position).server_uuid, "h:4000");
         assert_eq!(facts_of("10.11.19-MariaDB", &[("server_uid", "abc")]).server_uuid, "abc");
         assert_eq!(facts_of("9.7.4", &[("server_uuid", "u-u")]).server_uuid, "u-u");
+        let without_mac = [position[0], position[1], ("server_uid", "unknown")];
+        assert_eq!(facts_of("10.11.19-MariaDB", &without_mac).server_uuid, "h:4000");
         let tidb = facts_of("8.0.11-TiDB-v8.5.0", &[position[0], position[1], ("server_uuid", "same-on-all")]);
         assert!(tidb.is_tidb);
         assert_eq!(tidb.server_uuid, "h:4000");

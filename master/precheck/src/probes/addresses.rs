@@ -22,14 +22,17 @@ async fn check(db: &DbConfig) -> Findings {
             Ok((facts, _)) if facts.is_tidb => {}
             Ok((facts, problem)) => {
                 findings.extend(problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))));
-                // MariaDB servers with one ID assign the same GTIDs to different transactions.
-                let twin =
-                    seen.iter().find(|(_, it)| it.server_id == facts.server_id && it.identity() != facts.identity());
-                findings.extend(twin.map(|(other, _)| {
-                    Finding::fail(format!(
-                        "{other} and {address} have the same server_id. List only a primary and its replicas"
-                    ))
-                }));
+                for (other, it) in seen.iter().filter(|(_, it)| it.identity() != facts.identity()) {
+                    // GTIDs, or else binlog positions, of the two servers would be confused.
+                    let shared = if it.server_id == facts.server_id {
+                        "server_id"
+                    } else if it.server_uuid == facts.server_uuid {
+                        "server_uuid (in MariaDB: MAC address and port)"
+                    } else {
+                        continue;
+                    };
+                    findings.push(Finding::fail(format!("{other} and {address} have the same {shared}")));
+                }
                 seen.push((address, facts));
             }
         }
