@@ -38,6 +38,8 @@ mod placement;
 mod precheck;
 #[path = "cluster/refusals.rs"]
 mod refusals;
+#[path = "cluster/rounds.rs"]
+mod rounds;
 #[path = "cluster/schema_after_copy.rs"]
 mod schema_after_copy;
 #[path = "cluster/secrets.rs"]

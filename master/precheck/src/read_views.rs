@@ -1,11 +1,11 @@
 //! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADR 84).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dm_config::{SubtaskConfig, db::foreign_key_checks, task::TaskMode};
+use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
 use dm_copy_order::{CopyOrder, ForeignKeys, OneView};
 use dm_model::TableName;
-use dm_mysql::{Connector, Purpose, Result, schema};
+use dm_mysql::{Connector, Purpose, Result, privileges::PrivilegeNeed, schema};
 
 use crate::{gather::GatheredSource, verdict::Finding};
 
@@ -23,7 +23,7 @@ pub(super) struct CopiedTable {
 }
 
 pub(super) async fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
-    Ok(findings(subtask.mode, &copied_tables(subtask, source).await?))
+    Ok(findings(why_without_rounds(subtask, source), &copied_tables(subtask, source).await?))
 }
 
 pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<CopiedTable>> {
@@ -44,11 +44,29 @@ pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSour
     Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
 }
 
-fn findings(mode: TaskMode, tables: &[CopiedTable]) -> Vec<Finding> {
-    if !mode.has_sync() {
+/// Why `task-mode: full` cannot use the binlog. The worker decides that when it starts, and logs its reason.
+fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<&'static str> {
+    let (facts, targets) = (&source.facts, BTreeSet::from_iter(source.tables.iter().map(|it| &it.target)));
+    let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
+    let reasons = [
+        (
+            !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL",
+            "the source has no binlog with full row images",
+        ),
+        (!source.grants.missing(PrivilegeNeed::Replication, &[]).is_empty(), "the account cannot read the binlog"),
+        (has_filters || subtask.dump.row_condition().is_some(), "the task has `where` or filters"),
+        (subtask.enable_relay, "the source has a relay log"),
+        ([subtask.on_refused_row, subtask.on_refused_ddl].contains(&OnRefused::Suspend), "the task may suspend tables"),
+        (subtask.is_sharded() || targets.len() < source.tables.len(), "tables are merged"),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies && !subtask.mode.has_sync()).map(|(_, reason)| reason)
+}
+
+fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Finding> {
+    if let Some(reason) = why_without_rounds {
         let n_bytes = tables.iter().map(|it| it.n_bytes).fold(0, u64::saturating_add);
         let text =
-            format!("without replication, one read view stays open until all {} GiB are copied. {COST}", n_bytes >> 30);
+            format!("one read view stays open until all {} GiB are copied, because {reason}. {COST}", n_bytes >> 30);
         let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, or a `read-replica`.";
         return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
     }
@@ -82,13 +100,13 @@ mod tests {
             table("keyed", 9_000, None),
             table("log", 2_048, Some(OneView::NoKey)),
         ];
-        for (mode, n_tables, expected) in [
-            (TaskMode::All, 2, None),
-            (TaskMode::All, 3, Some("`s`.`log` (2 GiB)")),
-            (TaskMode::Full, 1, None),
-            (TaskMode::Full, 3, Some("all 11 GiB")),
+        for (why, n_tables, expected) in [
+            (None, 2, None),
+            (None, 3, Some("`s`.`log` (2 GiB)")),
+            (Some("of a test"), 1, None),
+            (Some("of a test"), 3, Some("all 11 GiB")),
         ] {
-            let found = findings(mode, &tables[..n_tables]);
+            let found = findings(why, &tables[..n_tables]);
             assert_eq!(found.len(), usize::from(expected.is_some()));
             assert!(expected.is_none_or(|text| format!("{found:?}").contains(text)), "{found:?}");
         }

@@ -237,7 +237,7 @@ impl SubtaskPhase {
     /// Only the worker's report distinguishes the rounds of the copy.
     fn reported(leading: &LeaderState, subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let phase = Self::of(subtask, config);
-        if phase == Self::Copying && leading.statuses.replication(&subtask.id).is_some() {
+        if phase == Self::Copying && config.mode.has_sync() && leading.statuses.replication(&subtask.id).is_some() {
             Self::LaterRounds
         } else {
             phase
