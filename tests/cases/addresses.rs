@@ -6,6 +6,8 @@ use dm_tests::{
     cluster::replica_set::{ReplicaSet, database},
     config_text,
     server::{replica, source_proxy::Middleman},
+    subtask::LIMIT,
+    wait,
 };
 use serde_json::Value;
 
@@ -71,6 +73,25 @@ async fn the_relay_log_leaves_a_demoted_primary_that_still_answers() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_full_copy_continues_on_the_new_primary() -> Result<()> {
+    let mut set = ReplicaSet::start(ServerKind::MariaDb, ServerKind::MariaDb.into(), "").await?;
+    set.old.execute(&["INSERT INTO app.t SELECT seq FROM app.seq_101_to_20000"]).await?;
+    replica::caught_up(&set.old, &set.new).await?;
+    set.task_keys = "throttle: {copy-rows-per-second: 100}";
+    set.with_task("start-task", &[set.target.port()]).await?;
+    let n_rows = async || set.target.number("SELECT COUNT(*) FROM app.t").await;
+    wait::until("a copied row", LIMIT, || async { Ok((n_rows().await? > 0).then_some(())) }).await?;
+    set.shows(r#""unit":"Load""#).await?;
+    set.old.freeze()?;
+    set.promote().await?;
+    set.new.execute(&["DELETE FROM app.t WHERE id NOT IN (101, 20000)"]).await?;
+    reads_from(&set, &set.new).await?;
+    set.cluster.dmctl().ok(&["throttle", "app", "--copy-rows-per-second", "0"]).await?;
+    set.flows(&set.new, 2).await?;
+    wait::until("equal tables", LIMIT, || async { has_rows(&set.target, "2,101,20000").await.map(Some) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_promoted_replica_that_lacks_applied_transactions_is_not_read() -> Result<()> {
     let mut set = replicating(ServerKind::MariaDb, "").await?;
     set.new.execute(&["STOP REPLICA"]).await?;
@@ -89,7 +110,7 @@ async fn a_promoted_replica_that_lacks_applied_transactions_is_not_read() -> Res
 async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
     let mut set = replicating(ServerKind::MariaDb, "").await?;
     for server in [&set.old, &set.target] {
-        server.execute(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON app.* TO app"]).await?;
+        server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON app.* TO app"]).await?;
     }
     replica::caught_up(&set.old, &set.new).await?;
     let dmctl = set.cluster.dmctl();
@@ -127,7 +148,7 @@ async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
     // The reverse task writes to the server that was blocked.
     set.target.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
     let arrived = || async { has_rows(&set.new, "0,1,2,3").await.map(Some) };
-    dm_tests::wait::until("the row in the former source", dm_tests::subtask::LIMIT, arrived).await
+    wait::until("the row in the former source", LIMIT, arrived).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,7 +189,7 @@ async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> 
     // The other cluster is the only one that answers.
     set.target.freeze()?;
     first.switch(stranger.port());
-    set.shows(r#""stage":"Paused""#).await?;
+    set.shows("checkpoint has vanished").await?;
     ensure!(stranger.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'app'").await? == 0);
     set.target.thaw()
 }

@@ -42,9 +42,10 @@ impl Coded for Problem {
             Self::SeveralSources { .. } => {
                 (61901, "Cut over without a proxy, and move the traffic with --switch-command.")
             }
-            Self::SeveralAddresses { .. } => {
-                (61866, "Leave one address in each `host`, with `dmctl operate-source update` or `dmctl update-task`.")
-            }
+            Self::SeveralAddresses { .. } => (
+                61866,
+                "Leave one address in each `host`, with `dmctl operate-source update` or `dmctl config task update`.",
+            ),
             Self::ProxyUnprepared { .. } => {
                 (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")
             }

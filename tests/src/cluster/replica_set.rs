@@ -20,6 +20,8 @@ pub struct ReplicaSet {
     /// Its read-only replica at the start.
     pub new: Server,
     pub target: Server,
+    /// Added to the task file.
+    pub task_keys: &'static str,
     _folder: TempDir,
 }
 
@@ -46,14 +48,14 @@ impl ReplicaSet {
         let source = config_text::source("set", &database(&[new.port(), old.port()]), true);
         std::fs::write(folder.path().join("set.yaml"), format!("{source}checker: {{backoff-min: 5m}}\n{keys}"))?;
         cluster.dmctl().ok(&["operate-source", "create", "set.yaml"]).await?;
-        Ok(Self { cluster, old, new, target, _folder: folder })
+        Ok(Self { cluster, old, new, target, task_keys: "", _folder: folder })
     }
 
     /// The answer to `command` for the task `app` with a target at `ports`.
     pub async fn with_task(&self, command: &str, ports: &[u16]) -> Result<Value> {
         let head = config_text::task_head("app", "all", &database(ports));
         let rest = "mysql-instances: [{source-id: set, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [app]}}\n";
-        std::fs::write(self.cluster.folder().join("app.yaml"), head + rest)?;
+        std::fs::write(self.cluster.folder().join("app.yaml"), head + rest + self.task_keys)?;
         self.cluster.dmctl().json(&[command, "app.yaml"]).await
     }
 
