@@ -16,5 +16,7 @@ mod options;
 mod passwords;
 #[path = "migrate/proxy.rs"]
 mod proxy;
+#[path = "migrate/read_replica.rs"]
+mod read_replica;
 #[path = "migrate/refusals.rs"]
 mod refusals;
