@@ -36,6 +36,9 @@ impl ChunkKey {
                 IndexOn::Expression(_) => None,
             });
             let columns = columns.collect::<Option<Vec<(usize, &Column)>>>().filter(|it| whole && !it.is_empty())?;
+            if columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
+                return None;
+            }
             let not_null = columns.iter().all(|(_, column)| !column.nullable) || index.kind == IndexKind::Primary;
             let order = match columns.as_slice() {
                 [(_, column)] if is_integer(&column.data_type) => Order::Integer,
@@ -49,6 +52,13 @@ impl ChunkKey {
             not_null.then_some(Self { columns, order, index: name, is_seekable })
         })
     }
+}
+
+/// MariaDB pads a CHAR with a NO PAD collation in the index, but not in comparisons. So neither `k <= 'a\t'` nor
+/// `k > 'a\t'` finds the row `'a'` (10.11).
+fn has_two_orders(table: &Table, at: usize) -> bool {
+    matches!(table.columns[at].data_type, DataType::Char { .. })
+        && table.column_collation(at).is_some_and(|name| name.contains("nopad"))
 }
 
 fn is_integer(data_type: &DataType) -> bool {

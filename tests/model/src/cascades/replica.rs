@@ -9,7 +9,7 @@ use dm_replication::apply::{
     batch::Limit,
     graph::{Access, Graph, Resource, TransactionLoad},
 };
-use dm_row::cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk};
+use dm_row::cascade::{CascadeAction, Cascades, HeldRows, Link, Reach, Walk};
 
 use super::source::{Change, Rows, Schema};
 
@@ -104,7 +104,7 @@ impl Replica {
     }
 
     fn reach(&self, change: &Change, action: &CascadeAction) -> Option<Reach> {
-        self.cascades.reach(&self.names[change.table], action, |_| CopyTime::Before).ok()
+        self.cascades.reach(&self.names[change.table], action, |_| HeldRows::All, |_, _| false).ok()
     }
 
     /// Executes the steps of the walk as a server executes their statements.

@@ -4,8 +4,8 @@
 //! definition at or below that number, unless the table was dropped by then, and all definitions above. A transaction
 //! that writes a watermark may delete the others.
 //!
-//! The definitions of the full copy (sequence number 0) are always kept: until replication has passed the copy, they
-//! are needed to determine which changes the copy contains. After a restart, the state is rebuilt from the stored rows.
+//! The definitions of the full copy (sequence number 0) are always kept, because its plan refers to them.
+//! After a restart, the state is rebuilt from the stored rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
