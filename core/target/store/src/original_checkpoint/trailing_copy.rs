@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{IntentState, Resume, StreamId};
 use dm_model::{Location, TableName};
-use dm_mysql::{Result, text::literal};
+use dm_mysql::{Error, Result, pipeline, text::literal};
 use dm_original_checkpoint::{
     stored::LastWriter,
     table_info::{self, DIGEST},
@@ -164,16 +164,34 @@ async fn write_tables(
             changed.push((table, create_sql, digest));
         }
     }
+    let mut statements = Vec::new();
     for table in outdated.into_keys() {
         let (schema, name) = (literal(&table.schema), literal(&table.table));
-        execute(conn, &format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)))
-            .await?;
+        statements.push(format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)));
     }
     for (table, create_sql, digest) in changed {
         let table_def = parse_create(&create_sql, SqlMode::default()).ok();
         if let Some(info) = table_def.and_then(|(_, _, table_def)| table_info::print(&table.table, &table_def, &digest))
         {
-            execute(conn, &upsert_sql(target, &table, &resume.location, None, &info)).await?;
+            statements.push(upsert_sql(target, &table, &resume.location, None, &info));
+        }
+    }
+    execute_all(conn, statements).await
+}
+
+/// Sends many statements in each round trip, and none after an error, which may have ended the transaction.
+async fn execute_all(conn: &mut Conn, statements: Vec<String>) -> Result<()> {
+    const PACKET_BYTES: usize = 256 << 10;
+    const DOING: &str = "write the checkpoints of tables";
+    let mut statements = statements.into_iter().peekable();
+    while let Some(first) = statements.next() {
+        let (mut n_bytes, mut request) = (first.len(), vec![first]);
+        while let Some(sql) = statements.next_if(|sql| n_bytes + sql.len() < PACKET_BYTES) {
+            n_bytes += sql.len();
+            request.push(sql);
+        }
+        for reply in pipeline::run(conn, &[request]).await.map_err(Error::query(DOING))? {
+            reply.map_err(|refusal| Error::query(DOING)(refusal.into()))?;
         }
     }
     Ok(())
