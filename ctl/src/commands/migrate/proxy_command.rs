@@ -6,9 +6,12 @@ use dm_model::shell_word;
 use super::{local_cluster::LocalCluster, login::allowed_passwords};
 use crate::app::Globals;
 
-/// `None` if no proxy can move the application, because shards are merged or a database is renamed.
+/// `None` if no proxy can move the application: shards are merged, a database is renamed, or a URL has several hosts.
 pub(super) fn hint(migration: &Migration, globals: &Globals, local: Option<&LocalCluster>) -> Option<String> {
     let [source] = migration.sources.as_slice() else { return None };
+    if [&source.url, &migration.target].iter().any(|url| url.host.contains(',')) {
+        return None;
+    }
     let databases = source.database_patterns();
     if migration.is_merge() || source.target_database_patterns().iter().any(|it| !databases.contains(&it.as_str())) {
         return None;
