@@ -173,10 +173,11 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
             "UPDATE dm_meta.dm_table_structure SET target_was_empty = FALSE WHERE src_table = 'd'",
             "rows that the source lacks",
         ),
+        ("i", "CREATE TRIGGER mine BEFORE INSERT ON i FOR EACH ROW SET NEW.v = 0", "60055"),
         ("e", other_task, "task second"),
         ("g", "ALTER TABLE child ADD extra INT", "column `extra`"),
     ];
-    for (table, in_target, reason) in cases {
+    for (table, in_target, reason) in cases.into_iter().filter(|it| it.0 != "i" || target != Version::TIDB) {
         script(&bench.target, in_target).await?;
         script(&bench.source, &format!("ALTER TABLE {table} {alter}; DELETE FROM {table} WHERE v = 1")).await?;
         until_reason(&run, table, reason).await?;
@@ -189,7 +190,7 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     until_number(&bench.target, "SELECT COUNT(*) FROM app.h", 1).await?;
     ensure!(translations(&run).contains("`app`.`m`: "), "{}", translations(&run));
     // The error's first workaround.
-    for table in ["b", "c", "d", "e", "child"] {
+    for table in ["b", "c", "d", "e", "i", "child"] {
         script(&bench.target, &format!("DROP TABLE {table}")).await?;
         command(&run, table, TableAction::Copy).await?;
     }
@@ -210,6 +211,21 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     let report = run.failure().await?.report;
     ensure!(report.code == 60501, "{report}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn extra_rows_that_validation_has_found_are_not_dropped() -> Result<()> {
+    let mut bench = start(Version::MARIADB_10_11, Version::MARIADB_10_11).await?;
+    bench.set_validator("mode: none");
+    bench.begin().await?.drain().await?;
+    script(&bench.target, "INSERT INTO a VALUES ('mine', 3)").await?;
+    bench.set_validator("mode: full");
+    let run = bench.begin().await?;
+    until_number(&bench.target, "SELECT COUNT(*) FROM dm_meta.dm_validation_difference", 1).await?;
+    script(&bench.source, &format!("ALTER TABLE a {RANDOM_KEY}")).await?;
+    until_reason(&run, "a", "rows that the source lacks").await?;
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.a").await? == 3);
+    run.drain().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

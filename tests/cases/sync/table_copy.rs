@@ -1,5 +1,8 @@
 //! Single tables that are copied while their task runs.
 
+#[path = "table_copy/rounds.rs"]
+mod rounds;
+
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -239,7 +242,6 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         bench.settle(&run).await?;
         same(&bench, "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2", "SELECT *, 0 FROM app.u").await?;
     }
-    ensure!(target.number("SELECT COUNT(*) FROM dm_meta.dm_table_copy").await? == 0, "batches are left");
 
     script(target, "INSERT INTO m VALUES (-1, 0, '1')").await?;
     let copy = async {

@@ -74,8 +74,8 @@ pub struct Coordinator {
     /// Restart counts and backoff of shards whose rows the target rejected.
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
-/// Partially copied tables that get no stream, because a round writes their chunks or they wait for one.
-between_streams: BTreeSet<TableName>,
+    /// Partially copied tables that get no stream, because a round writes their chunks or they wait for one.
+    between_streams: BTreeSet<TableName>,
     /// Pending comparisons with the source, after a DDL such as adding an AUTO_INCREMENT column generated values.
     checks: BTreeMap<TableName, Check>,
     /// Counts commits and changes to the state of table copies.
@@ -95,7 +95,8 @@ impl Coordinator {
             waits: BTreeMap::new(),
             ddl_waits: BTreeMap::new(),
             retries: BTreeMap::new(),
-            copies: BTreeMap::new(), between_streams: BTreeSet::new(),
+            copies: BTreeMap::new(),
+            between_streams: BTreeSet::new(),
             checks: BTreeMap::new(),
             revision: 0,
         };

@@ -128,9 +128,7 @@ impl DueTable {
         let in_other_sources = match config.merges.others.way_to(target) {
             Reachability::None => false,
             // A table is added to all sources at once, and the others may not have stored it yet.
-            Reachability::SameName => {
-                others_have || self.row.reason.rows == TargetRows::None
-            }
+            Reachability::SameName => others_have || self.row.reason.rows == TargetRows::None,
             Reachability::Route => true,
         };
         let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);

@@ -28,8 +28,8 @@ use dm_replication::{
 use dm_schema::StoredTableDef;
 use dm_store::{
     fence::{
-        SqlWrite, outcome::OWNERSHIP_ENDED, prepared_xa, stream, table_check, table_def, table_stream, task_fact,
-        task_fact::Fact,
+        SqlWrite, chunk, outcome::OWNERSHIP_ENDED, prepared_xa, stream, table_check, table_def, table_stream,
+        task_fact, task_fact::Fact,
     },
     source_position,
 };
@@ -116,7 +116,7 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
     let mut replay = task_fact::replay(&mut conn, target).await?;
     let stored = prepared_xa::load(&mut conn, target).await?;
     let mut detached = table_defs::load_tables(&mut conn, target).await?;
-    let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
+    let mut unfinished = table_defs::load_unfinished(&mut conn, target).await?;
     let to_check = table_check::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
@@ -161,6 +161,11 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::Replay(None))]).await?;
     }
     persist(ownership, &mut rows, first, facts.start_time.is_some()).await?;
+    // A new start time abandons table copies.
+    if let Some(row) = rows.first_mut().filter(|_| is_reset && !unfinished.is_empty()) {
+        let removed = Vec::from_iter(std::mem::take(&mut unfinished).keys().map(|it| chunk::remove(target, it)));
+        write_in_place(ownership, row, &removed).await?;
+    }
     let mut resume = resume(&rows, StreamId::MAIN).unwrap_or_else(|| ownership.takeover.taken.resume.clone());
     if !ownership.config.enable_gtid {
         resume.location.gtid = None;

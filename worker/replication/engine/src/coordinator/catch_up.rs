@@ -164,7 +164,9 @@ impl CatchUpPlanner<'_> {
     /// next DDL (`AtMultiTableDdl`), or for a retry that is due (`DuplicateKey`). In the other states it already has a
     /// stream, or waits for the lock, an operator or a copy.
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
-        !row.reason.is_paused && !self.coordinator.between_streams.contains(&row.table) && self.coordinator.awaited_ddl(&row.table).is_none()
+        !row.reason.is_paused
+            && !self.coordinator.between_streams.contains(&row.table)
+            && self.coordinator.awaited_ddl(&row.table).is_none()
             && !self.coordinator.is_schema_busy(&row.table)
             && match row.reason.state {
                 TableState::Ready | TableState::AtMultiTableDdl => true,

@@ -8,7 +8,7 @@
 
 mod planner;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::table::Table;
 use dm_model::{
@@ -131,8 +131,10 @@ impl TableStream {
 }
 
 impl Coordinator {
-/// Keeps these suspended tables out of catch-up streams, in place of those of the last call.
-pub fn hold_for_round(&mut self, tables: std::collections::BTreeSet<TableName>) { self.between_streams = tables; }
+    /// Keeps these suspended tables out of catch-up streams, in place of those of the last call.
+    pub fn hold_for_round(&mut self, tables: BTreeSet<TableName>) {
+        self.between_streams = tables;
+    }
 
     /// Resets the table's attempts, because an operator requested an immediate retry. No copy of the table may be
     /// running.

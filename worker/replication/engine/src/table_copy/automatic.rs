@@ -27,7 +27,8 @@ const TIDB_ATTRIBUTES: [&str; 5] =
 pub struct TargetUse {
     /// The application writes to the target.
     pub is_cut_over: bool,
-    /// The table had rows before the full copy, or has kept rows that a DDL removed from the source.
+    /// The table had rows before the full copy, has kept rows that a DDL removed from the source, or validation has
+    /// found extra rows.
     pub has_own_rows: bool,
     /// Another task that may write to the table.
     pub other_task: Option<String>,

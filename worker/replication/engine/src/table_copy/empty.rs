@@ -6,8 +6,6 @@
 //! This supports the workaround for a merged table whose rows cannot be attributed to shards: the operator suspends all
 //! shards, empties the table, and runs `table copy` for each. A `TableStream` is the stored state of such a shard.
 
-
-
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -18,7 +16,7 @@ use crate::table_stream::{TableStream, TargetRows};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyTarget {
     suspended: Vec<Suspension>,
-    }
+}
 
 /// Identifies one suspension of a table. It changes when a stream commits a change of the table, or a copy completes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,18 +34,18 @@ impl EmptyTarget {
     pub fn new(detached: &[(String, TableStream)]) -> Self {
         // Leave out shards that may still write: a binlog reader applies them, or a copy may be under way.
         let writes = |row: &TableStream| {
-            row.stream().is_some() || (!row.reason.is_paused && (row.is_on_its_way() || row.reason.rows == TargetRows::Partial))
+            row.stream().is_some()
+                || (!row.reason.is_paused && (row.is_on_its_way() || row.reason.rows == TargetRows::Partial))
         };
         let suspended =
             detached.iter().filter(|(_, row)| !writes(row)).map(|(source, row)| Suspension::of(source, row));
-        Self { suspended: suspended.collect()}
+        Self { suspended: suspended.collect() }
     }
 
     /// Whether the table was suspended when the target was found empty, and has made no progress since.
     pub fn covers(&self, source: &str, row: &TableStream) -> bool {
         self.suspended.contains(&Suspension::of(source, row))
     }
-
 }
 
 impl Suspension {

@@ -6,6 +6,9 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 
+const REMOVE_CAUSE: &str =
+    "Remove the cause, then run `table copy` again. `show-refused-row` prints a row that the target has refused.";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("cannot determine which rows of {target} belong to {table}: {why}")]
@@ -30,6 +33,22 @@ pub enum Error {
 impl Error {
     pub const ROWS: u32 = 60712;
     pub const NO_REPAIR: u32 = 60715;
+
+    /// [`Overwrite`](super::Method::Overwrite) deletes the shard's old rows by key. In safe mode, another shard's REPLACE
+    /// may have taken over such a key, and its row would be deleted.
+    pub fn in_safe_mode() -> Self {
+        Self::NotNow("a shard is not copied again while the task writes in safe mode".to_owned())
+    }
+
+    /// Adapts the error of a round, whose advice is meant for the full copy.
+    pub fn of_round(error: Report) -> Report {
+        const ROWS_REFUSED: u32 = 60050;
+        const COLLISION: u32 = 60823;
+        if matches!(error.code, ROWS_REFUSED | COLLISION) {
+            return Report { code: Self::ROWS, workaround: REMOVE_CAUSE.to_owned(), ..error };
+        }
+        Report { workaround: error.workaround.replace("`resume-task`", "`table copy` again"), ..error }
+    }
 }
 
 impl Coded for Error {
@@ -41,10 +60,7 @@ impl Coded for Error {
                  Then run `table copy` for each shard.",
             ),
             Self::NotEmpty { .. } => (60711, "`table copy` deletes these rows and copies the table."),
-            Self::Rows { .. } => (
-                Self::ROWS,
-                "Remove the cause, then run `table copy` again. `show-refused-row` prints a row that the target has refused.",
-            ),
+            Self::Rows { .. } => (Self::ROWS, REMOVE_CAUSE),
             Self::TableDef { .. } => {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }

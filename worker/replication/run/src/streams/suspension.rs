@@ -14,7 +14,7 @@ use dm_replication::{
     apply::batch::Metadata,
     coordinator::{Reaction, StreamFailure},
     name_case::Spelling,
-    table_stream::{TableState, TableStream},
+    table_stream::{TableState, TableStream, TargetRows},
 };
 use dm_runtime::clock;
 use dm_store::fence::{SqlWrite, chunk, stream, task_fact, task_fact::Fact};
@@ -136,6 +136,12 @@ impl Streams {
         self.end_copy_of(tables).await?;
         let mut rows = self.core.suspended(tables, &closed, clock::wall());
         rows.iter_mut().filter(|row| tables.contains(&row.table)).for_each(change);
+        // A later copy must know that an interrupted one has left outdated values.
+        for row in
+            rows.iter_mut().filter(|it| it.reason.rows == TargetRows::Replicated && self.rounds.overwrites(&it.table))
+        {
+            row.reason.rows = TargetRows::Keys;
+        }
         self.commit(rows, statements).await
     }
 

@@ -13,9 +13,13 @@ use dm_replication::{
 };
 use dm_store::{
     fence::{kept_rows, table_def},
-    validation::ValidationStore,
+    validation::{Selection, ValidationStore},
 };
 use dm_subtask::end::EarlyEnd;
+use dm_validation::{
+    ledger::MAX_DIFFERENCES,
+    record::{DifferenceKind, DifferenceState},
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{CopyJob, TableCopyPlan};
@@ -32,9 +36,14 @@ impl CopyJob {
             .await
             .map_err(dm_mysql::Error::query("read the tables with kept rows"))?;
         let has_kept_rows = kept.into_iter().any(|(schema, name)| TableName::new(schema, name) == *target);
+        let mut validation = ValidationStore::connect(config).await?;
+        let states = [DifferenceState::Open, DifferenceState::Ignored];
+        let unresolved = Selection { table: Some(table), states: Some(&states), ..Selection::default() };
+        let differences = validation.differences(unresolved, 2 * MAX_DIFFERENCES).await?;
+        let has_extra_rows = differences.iter().any(|it| it.difference.kind == DifferenceKind::Extra);
         Ok(TargetUse {
-            is_cut_over: ValidationStore::connect(config).await?.settings().await?.is_cut_over,
-            has_own_rows: has_kept_rows || table_def::had_rows(conn, fence, table).await?,
+            is_cut_over: validation.settings().await?.is_cut_over,
+            has_own_rows: has_kept_rows || has_extra_rows || table_def::had_rows(conn, fence, table).await?,
             other_task: table_def::other_task(conn, fence, target).await?,
             create_sql: schema::create_table(conn, target).await?.unwrap_or_default(),
         })

@@ -12,7 +12,7 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
+    table_copy::{DueTable, EmptyTarget, Error, Method, TableSurvey, TargetKind},
     table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
@@ -20,7 +20,7 @@ use dm_store::fence::{table_copy, table_stream};
 use dm_subtask::{end::EarlyEnd, target::triggers};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{CopyJob, TableCopyPlan, failed, not_now, table_defs::TableDefReader};
+use super::{CopyJob, TableCopyPlan, failed, table_defs::TableDefReader};
 use crate::sharing;
 
 impl CopyJob {
@@ -68,10 +68,8 @@ impl CopyJob {
                 has_fk_group: self.order.tables.len() > 1,
             };
             let method = due.method(config, found).map_err(failed)?;
-            // `Overwrite` deletes the shard's old rows by key. In safe mode, another shard's REPLACE may have taken
-            // over such a key, and its row would be deleted.
             if self.is_in_safe_mode && method == Method::Overwrite {
-                return Err(not_now("a shard is not copied again while the task writes in safe mode"));
+                return Err(failed(Error::in_safe_mode()));
             }
             let mut stale_children = Vec::new();
             if let Some(auto_copy) = &due.row.reason.auto_copy {

@@ -40,10 +40,8 @@ impl<'a> CopyPlanner<'a> {
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // The target may hold stale rows from a time when the table was part of the task. A stored definition shows
-        // that, unless it only comes from the initial table list. 
-        if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
-            
-        {
+        // that, unless it only comes from the initial table list.
+        if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed()) {
             TargetRows::Unknown
         } else {
             TargetRows::None
@@ -123,6 +121,25 @@ impl<'a> CopyPlanner<'a> {
         let is_own = |target| !self.coordinator.merged_targets().contains(&target);
         AutoCopy::obstacle_in_task(&self.coordinator.config, table).is_none()
             && self.coordinator.target_of(table).is_some_and(is_own)
+    }
+
+    /// The state of a table whose round has failed permanently. A shard leaves the shard-DDL lock, so that the others do
+    /// not wait for it, unless `table copy` could not overwrite the rows that it has.
+    pub fn state_after_failure(&self, table: &TableName, error: &Report) -> TableState {
+        let Coordinator { config, table_defs, .. } = self.coordinator;
+        let has_cascades =
+            table_defs.get(table).and_then(|it| it.table_def.as_deref()).is_some_and(Table::has_cascades);
+        let can_overwrite = !has_cascades && !config.filters_rows_of(table) && self.copy_fk_group(table).len() == 1;
+        if config.merges.is_sharded && self.is_merged(table) && can_overwrite {
+            return TableState::NeedsCopy(format!("its copy has failed: {error}"));
+        }
+        let workaround = error.workaround.replace("`table copy` again", "`table resume`");
+        TableState::Refused(Box::new(Report { workaround, ..error.clone() }))
+    }
+
+    /// Whether other tables have, or had, the table's target.
+    pub fn is_merged(&self, table: &TableName) -> bool {
+        self.coordinator.target_of(table).is_some_and(|it| self.coordinator.merged_targets().contains(&it))
     }
 
     /// The mark for tables that join the group of `members`: an automatic copy must not pass for an operator's consent.

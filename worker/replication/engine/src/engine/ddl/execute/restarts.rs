@@ -83,9 +83,13 @@ impl DdlExecutor<'_> {
             }
             let gone = freed.among(unfinished).chain(freed.among(&found)).filter(|it| !living_on.contains(it));
             for table in gone.cloned().collect::<Vec<_>>() {
-                // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones must still be deleted.
-                let is_stale = unfinished.get(&table) == Some(&Coverage::Restart(Restart::Stale))
-                    && !self.schemas.is_dropped(&table, &plan.parts);
+                // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones must still be deleted,
+                // and so must those of a shard that was being overwritten.
+                let is_outdated = |it: &Coverage| {
+                    *it == Coverage::Restart(Restart::Stale) || self.unfinished.held(&table) == HeldRows::All
+                };
+                let is_stale =
+                    unfinished.get(&table).is_some_and(is_outdated) && !self.schemas.is_dropped(&table, &plan.parts);
                 found.insert(table, if is_stale { Restart::Stale } else { Restart::Empty });
             }
         }
