@@ -81,7 +81,6 @@ pub async fn prove_tasks(
 ) -> Result<ProofResult> {
     let mut meta_schema = String::new();
     let mut subtasks = Vec::new();
-    let mut checks_parents = false;
     for (task_yaml, (source_yaml, server)) in
         task_yamls.iter().flat_map(|task| sources.iter().map(move |it| (task, it)))
     {
@@ -89,8 +88,6 @@ pub async fn prove_tasks(
         meta_schema.clone_from(&task.meta_schema);
         let (source, _warnings) = SourceConfig::parse(source_yaml).context("read a source")?;
         let subtask = SubtaskConfig::resolve(&task, &source, None).context("resolve a subtask")?;
-        let value = subtask.target.session.get("foreign_key_checks");
-        checks_parents |= value.is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("on"));
         let rules = subtask.rules()?;
         subtasks.push(SubtaskLog {
             task: task.name.to_string(),
@@ -107,7 +104,7 @@ pub async fn prove_tasks(
     let config = Config {
         meta_schema,
         subtasks,
-        tables: table_facts(target.server, checks_parents).await.context("ask for the target's keys")?,
+        tables: table_facts(target.server).await.context("ask for the target's keys")?,
         tail,
         is_safe: false,
     };
@@ -203,16 +200,14 @@ impl Drop for ToolText {
     }
 }
 
-/// What identifies the rows of every table that a server has, as of now. `checks_parents`: foreign keys are enforced while rows
-/// are written.
+/// What identifies the rows of every table that a server has, as of now.
 ///
 /// # Errors
 /// The server does not answer.
-pub async fn table_facts(server: &Server, checks_parents: bool) -> Result<BTreeMap<TableName, TableFacts>> {
+pub async fn table_facts(server: &Server) -> Result<BTreeMap<TableName, TableFacts>> {
     let mut conn = server.root().await?;
     let sql = "SELECT s.table_schema, s.table_name, s.index_name, c.ordinal_position, s.nullable = 'YES', \
-               s.sub_part IS NOT NULL, c.data_type IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', 'year', 'date', \
-               'datetime', 'timestamp', 'binary', 'varbinary') \
+               s.sub_part IS NOT NULL \
                FROM information_schema.statistics s JOIN information_schema.columns c \
                ON c.table_schema = s.table_schema AND c.table_name = s.table_name AND c.column_name = s.column_name \
                WHERE s.non_unique = 0 AND s.table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') \
@@ -220,34 +215,23 @@ pub async fn table_facts(server: &Server, checks_parents: bool) -> Result<BTreeM
     let rows: Vec<Row> = conn.query(sql).await?;
     let mut indexes: BTreeMap<TableName, Vec<Unique>> = BTreeMap::new();
     for row in rows {
-        type Column = (String, String, String, usize, bool, bool, bool);
-        let (schema, table, name, column, is_nullable, is_prefix, is_ordered): Column =
+        type Column = (String, String, String, usize, bool, bool);
+        let (schema, table, name, column, is_nullable, is_prefix): Column =
             mysql_async::from_row_opt(row).ok().context("read a key's column")?;
         let of_table = indexes.entry(TableName::new(schema, table)).or_default();
         if of_table.last().is_none_or(|last| last.name != name) {
-            of_table.push(Unique { name, columns: Vec::new(), is_nullable: false, is_prefix: false, is_ordered: true });
+            of_table.push(Unique { name, columns: Vec::new(), is_nullable: false, is_prefix: false });
         }
         if let Some(unique) = of_table.last_mut() {
             unique.columns.push(column - 1);
             unique.is_nullable |= is_nullable;
             unique.is_prefix |= is_prefix;
-            unique.is_ordered &= is_ordered;
         }
     }
-    let sql = "SELECT DISTINCT constraint_schema, table_name FROM information_schema.referential_constraints";
-    let children: Vec<(String, String)> = conn.query(sql).await?;
     conn.disconnect().await?;
-    let children: Vec<TableName> = children.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect();
     let facts = indexes.into_iter().map(|(name, indexes)| {
         let key = indexes.iter().find(|unique| !unique.is_nullable && !unique.is_prefix);
-        let holds = |unique: &Unique| {
-            let is_in = |column: &usize| unique.columns.contains(column);
-            !unique.is_prefix && key.is_some_and(|key| key.columns.iter().all(is_in))
-        };
-        let is_coupled = !indexes.iter().all(holds)
-            || key.is_some_and(|key| !key.is_ordered)
-            || (checks_parents && children.contains(&name));
-        (name, TableFacts { key: key.map(|key| key.columns.clone()).unwrap_or_default(), is_coupled })
+        (name, TableFacts { key: key.map(|key| key.columns.clone()).unwrap_or_default() })
     });
     Ok(facts.collect())
 }
@@ -258,6 +242,4 @@ struct Unique {
     columns: Vec<usize>,
     is_nullable: bool,
     is_prefix: bool,
-    /// Its order is not only the server's.
-    is_ordered: bool,
 }

@@ -2,15 +2,13 @@
 //!
 //! Several changes of a key in one transaction may arrive as one combined change, or as none if they cancel out. So for
 //! each key, the row before must be the source's before the first change, and the row after must be the source's after
-//! the last one. Rows without a key are counted. Changes that the copy already contains may be missing (exactly-once.md
-//! rule 13); then the remaining changes of the key must be there.
+//! the last one. Rows without a key are counted. A key that is not covered must not change (exactly-once.md rule 13).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     columns::{self, Mapping},
     log::LogPosition,
-    overlap::Fate,
     rows::{Entry, KnownRow, Rows},
     source::ExpectedChange,
     subtask::Subtask,
@@ -21,7 +19,7 @@ use crate::{
 
 /// The combined effect of a target transaction on one key.
 #[derive(Debug)]
-struct Net {
+pub(crate) struct Net {
     before: Option<Image>,
     after: Option<Image>,
 }
@@ -32,8 +30,6 @@ pub(crate) struct Ground<'a> {
     pub(crate) tables: &'a mut Tables,
     /// The rows of the target.
     pub(crate) rows: &'a mut Rows,
-    /// The positions of copies, as [`Entry::copied`] counts them.
-    pub(crate) copy_positions: &'a [(u64, LogPosition)],
     /// Rows may be written by REPLACE. Then the row before a change is not compared.
     pub(crate) is_safe: bool,
     pub(crate) at: &'a LogPosition,
@@ -76,35 +72,30 @@ pub(crate) fn apply(
     let mut wanted: BTreeMap<(TableId, Key), Vec<ExpectedChange>> = BTreeMap::new();
     for mut change in due {
         let (table, key) = (change.step.table, change.step.key);
+        let net = key.and_then(|key| found.get(&(table, key)));
+        if !is_covered(subtask, &change, net, ground) {
+            ground.verdict.n_skipped_changes += 1;
+            continue;
+        }
         if let Some(mapping) = mapping(subtask, &change, ground) {
-            let net = key.and_then(|key| found.get(&(table, key)));
             mapping.convert(&mut change.step.before, net.and_then(|net| net.before.as_ref()));
             mapping.convert(&mut change.step.after, net.and_then(|net| net.after.as_ref()));
             keyless.absent.extend(mapping.absent().map(|column| (table, column)));
         }
         match key {
             Some(key) => wanted.entry((table, key)).or_default().push(change),
-            None if fate(subtask, &change, None, ground) == Fate::Left => ground.verdict.n_skipped_changes += 1,
             None => keyless.source.push(change.step),
         }
     }
-    let mut again = BTreeSet::new();
     for (key, wanted) in &wanted {
-        if compare(subtask, *key, wanted, found.remove(key).as_ref(), ground) {
-            again.insert(key.0);
-        }
+        compare(subtask, *key, wanted, found.remove(key).as_ref(), ground);
     }
-    for ((table, key), net) in found.iter().filter(|(_, net)| net.before != net.after) {
-        if net.after.is_none() && again.contains(table) {
-            // The row had a value that another row now has in another unique key.
-            ground.rows.displace(*table, *key);
-            continue;
-        }
+    for ((table, _), net) in found.iter().filter(|(_, net)| net.before != net.after) {
         let image = net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
         let (what, at) = (ground.tables.describe(*table, image), ground.at);
         ground.verdict.violation(|| {
             format!(
-                "{at}: {}: {what} changes under transactions {} that do not change it",
+                "{at}: {}: {what} changes under transactions {} that do not change it in a covered range",
                 subtask.name,
                 list(transactions)
             )
@@ -178,109 +169,69 @@ pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
     }
 }
 
-/// Compares one key of one transaction. Returns true if one of its changes was repeated. Then this may have replaced
-/// other rows.
+/// Compares one key of one transaction.
 fn compare(
     subtask: &Subtask,
     key: (TableId, Key),
     wanted: &[ExpectedChange],
     net: Option<&Net>,
     ground: &mut Ground<'_>,
-) -> bool {
+) {
     let entry = ground.rows.get(key.0, key.1);
     let at = ground.at;
-    let fates: Vec<Fate> = wanted.iter().map(|wanted| fate(subtask, wanted, entry, ground)).collect();
-    let n_left = fates.iter().filter(|fate| **fate == Fate::Left).count();
-    ground.verdict.n_skipped_changes += n_left as u64;
-    let (wanted, fates): (Vec<&ExpectedChange>, Vec<Fate>) =
-        wanted.iter().zip(fates).filter(|(_, fate)| *fate != Fate::Left).unzip();
-    let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
-        if let Some(net) = net.filter(|net| net.before != net.after) {
-            let image = net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
-            let (what, name) = (ground.tables.describe(key.0, image), &subtask.name);
-            ground.verdict.violation(|| format!("{at}: {name}: {what} changes again, though the copy has it so"));
+    let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else { return };
+    let fits = match net {
+        Some(net) => net.after == last.step.after && (ground.is_safe || net.before == first.step.before),
+        None if ground.is_safe => {
+            entry.map_or(KnownRow::Absent, |it| it.row) == KnownRow::of(last.step.after.as_deref())
         }
-        return false;
+        None => first.step.before == last.step.after,
     };
-    let n_either = fates.iter().take_while(|fate| **fate == Fate::Either).count();
-    let fits = |n_skipped: usize| {
-        let (Some(begin), Some(fate)) = (wanted.get(n_skipped), fates.get(n_skipped)) else {
-            return net.is_none_or(|net| net.before == net.after);
-        };
-        let is_lenient = ground.is_safe || *fate == Fate::Again;
-        match net {
-            Some(net) => net.after == last.step.after && (is_lenient || net.before == begin.step.before),
-            None => {
-                let is_already = || match (entry.map(|entry| entry.row), &last.step.after) {
-                    (Some(KnownRow::Is(known)), Some(image)) => known == hash(image),
-                    (Some(KnownRow::Absent) | None, None) => true,
-                    (_, _) => false,
-                };
-                if is_lenient { is_already() } else { begin.step.before == last.step.after }
-            }
-        }
-    };
-    // Skips as many as possible: if rows are equal, the later position says more.
-    let n_skipped = (0..=n_either).rev().find(|n| fits(*n));
-    let made = wanted.get(n_skipped.unwrap_or_default());
-    if let (Some(entry), Some(made)) = (entry, made)
+    if let Some(entry) = entry
         && entry.transaction >> 48 == subtask.index
-        && entry.transaction > mark(subtask, made.transaction)
+        && entry.transaction > mark(subtask, first.transaction)
     {
-        let what = ground.tables.describe(key.0, image_of(&made.step));
+        let what = ground.tables.describe(key.0, image_of(&first.step));
         let before = entry.transaction & ((1 << 48) - 1);
         ground.verdict.violation(|| {
             format!(
                 "{at}: {}: transaction {} changes {what} after the later transaction {before} did",
-                subtask.name, made.transaction
+                subtask.name, first.transaction
             )
         });
     }
-    match n_skipped {
-        Some(n_skipped) => ground.verdict.n_skipped_changes += n_skipped as u64,
-        None => {
-            let (before, after) = (net.and_then(|net| net.before.as_ref()), net.and_then(|net| net.after.as_ref()));
-            let what = ground.tables.describe(key.0, image_of(&last.step));
-            let why = match net {
-                None => "the target does not change it".to_owned(),
-                Some(_) if after != last.step.after.as_ref() => {
-                    format!("afterwards {}", difference(last.step.after.as_ref(), after))
-                }
-                Some(_) => format!("before {}", difference(first.step.before.as_ref(), before)),
-            };
-            let transactions: Vec<u64> =
-                wanted.iter().map(|wanted| wanted.transaction).collect::<BTreeSet<u64>>().into_iter().collect();
-            let (name, end) = (&subtask.name, &last.end);
-            ground.verdict.violation(|| {
-                format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", list(&transactions))
-            });
-        }
+    if !fits {
+        let (before, after) = (net.and_then(|net| net.before.as_ref()), net.and_then(|net| net.after.as_ref()));
+        let what = ground.tables.describe(key.0, image_of(&last.step));
+        let why = match net {
+            None => "the target does not change it".to_owned(),
+            Some(_) if after != last.step.after.as_ref() => {
+                format!("afterwards {}", difference(last.step.after.as_ref(), after))
+            }
+            Some(_) => format!("before {}", difference(first.step.before.as_ref(), before)),
+        };
+        let transactions: Vec<u64> =
+            wanted.iter().map(|wanted| wanted.transaction).collect::<BTreeSet<u64>>().into_iter().collect();
+        let (name, end) = (&subtask.name, &last.end);
+        ground.verdict.violation(|| {
+            format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", list(&transactions))
+        });
     }
-    if made.is_some() {
-        let transaction = mark(subtask, last.transaction);
-        let entry = ground.rows.get(key.0, key.1).unwrap_or(Entry { row: KnownRow::Absent, transaction, copied: 0 });
-        ground.rows.put(key.0, key.1, Entry { transaction, ..entry });
-        ground.rows.settle(key.0, key.1);
-    }
-    fates.contains(&Fate::Again)
+    let row = entry.map_or(KnownRow::Absent, |entry| entry.row);
+    ground.rows.put(key.0, key.1, Entry { row, transaction: mark(subtask, last.transaction) });
 }
 
 pub(crate) fn image_of(step: &Step) -> &[u8] {
     step.after.as_ref().or(step.before.as_ref()).map(Vec::as_slice).unwrap_or_default()
 }
 
-pub(crate) fn fate(subtask: &Subtask, wanted: &ExpectedChange, entry: Option<Entry>, ground: &Ground<'_>) -> Fate {
-    if subtask.newest_copy.as_ref().is_none_or(|newest| wanted.end > *newest) {
-        return Fate::Made;
-    }
-    if wanted.step.key.is_none() {
-        let whole = subtask.held_whole(subtask.source.table(wanted.source_table), wanted.step.table);
-        return if whole.is_some_and(|newest| wanted.end <= *newest) { Fate::Left } else { Fate::Made };
-    }
-    let copied = entry.and_then(|entry| ground.copy_positions.get((entry.copied as usize).checked_sub(1)?));
-    let copied = copied.filter(|(of, _)| *of == subtask.index).map(|(_, position)| position);
-    let is_coupled = ground.tables.facts(wanted.step.table).is_coupled;
-    subtask.held(subtask.source.table(wanted.source_table), wanted.step.table, is_coupled).fate(&wanted.end, copied)
+/// Whether the change must be applied. If the ranges cannot decide that, the target does: by having or writing the row.
+pub(crate) fn is_covered(subtask: &Subtask, change: &ExpectedChange, net: Option<&Net>, ground: &Ground<'_>) -> bool {
+    let (table, step) = (subtask.source.table(change.source_table), &change.step);
+    subtask.ranges.covers(table, &ground.tables.facts(step.table).key, image_of(step)).unwrap_or_else(|| {
+        net.is_some()
+            || step.key.and_then(|key| ground.rows.get(step.table, key)).is_some_and(|it| it.row != KnownRow::Absent)
+    })
 }
 
 /// The numbers as text for users, at most eight.

@@ -11,7 +11,7 @@ use dm_model::TableName;
 
 use crate::{
     apply::{self, Ground},
-    copy::{self, Marked},
+    copy::{self, Checkpoints},
     ddl::Ddls,
     due,
     log::{Log, LogPosition},
@@ -81,8 +81,6 @@ struct Checker {
     rows: Rows,
     subtasks: BTreeMap<(String, String), Subtask>,
     ddls: Ddls,
-    /// The positions of copies, each with the number of its subtask.
-    copy_positions: Vec<(u64, LogPosition)>,
     /// Where a table was first written without a fence.
     unfenced: BTreeMap<TableId, LogPosition>,
     /// Tables that are written by transactions or chunks.
@@ -96,7 +94,7 @@ struct Transaction {
     fences: Vec<((String, String), Fence)>,
     /// The transaction belongs to an applier of a subtask that is not checked.
     is_others: bool,
-    marked: BTreeMap<(String, String), Marked>,
+    checkpoints: BTreeMap<(String, String), Checkpoints>,
     moves: BTreeMap<(String, String), Moves>,
     intents: Vec<IntentImage>,
     steps: Vec<Step>,
@@ -121,7 +119,6 @@ impl Checker {
             rows: Rows::default(),
             subtasks: subtasks.collect(),
             ddls: Ddls::default(),
-            copy_positions: Vec::new(),
             unfenced: BTreeMap::new(),
             ours: BTreeSet::new(),
             verdict: ProofResult::default(),
@@ -179,7 +176,7 @@ impl Checker {
             return Ok(());
         }
         self.verdict.n_fenced += 1;
-        let Transaction { fences, marked, mut moves, mut steps, .. } = sorted;
+        let Transaction { fences, checkpoints, mut moves, mut steps, .. } = sorted;
         let mut owners: BTreeMap<(String, String), Vec<Fence>> = BTreeMap::new();
         for (key, fence) in fences {
             owners.entry(key).or_default().push(fence);
@@ -191,13 +188,9 @@ impl Checker {
             let moves = moves.remove(&key).unwrap_or_default();
             let transactions: Vec<u64> = fences.iter().flat_map(|it| it.transactions.iter().copied()).collect();
             let reached = || fences.iter().filter_map(|it| Some((it.stream, it.reached.as_ref()?)));
-            let copied = marked
-                .get(&key)
-                .and_then(|marked| marked.position.as_ref())
-                .map_or(0, |position| self.copy_position(&key, position));
-            let Self { subtasks, tables, rows, copy_positions, verdict, is_safe, ours, .. } = self;
+            let Self { subtasks, tables, rows, verdict, is_safe, ours, .. } = self;
             let Some(subtask) = subtasks.get_mut(&key) else { continue };
-            let mut ground = Ground { tables, rows, copy_positions, is_safe: *is_safe, at: &at, verdict };
+            let mut ground = Ground { tables, rows, is_safe: *is_safe, at: &at, verdict };
             for (stream, (low_watermark, position)) in reached() {
                 locate(subtask, stream, *low_watermark, position, &mut ground)?;
             }
@@ -205,7 +198,7 @@ impl Checker {
             ours.extend(steps.iter().map(|step| step.table).filter(|_| !transactions.is_empty()));
             if fences.iter().any(|it| it.is_claim) {
                 ground.verdict.n_takeovers += 1;
-                if !steps.is_empty() || marked.contains_key(&key) || !moves.is_empty() {
+                if !steps.is_empty() || checkpoints.contains_key(&key) || !moves.is_empty() {
                     ground.verdict.violation(|| format!("{at}: {}: a takeover writes rows", subtask.name));
                 }
             } else if !transactions.is_empty() {
@@ -214,20 +207,24 @@ impl Checker {
                         format!("{at}: {}: transactions are committed before any place is known", subtask.name)
                     });
                 }
+                if checkpoints.get(&key).is_some_and(|it| it.advanced().next().is_some()) {
+                    ground.verdict.violation(|| format!("{at}: {}: a stream extends covered ranges", subtask.name));
+                }
                 let mut changes = Vec::new();
                 for (stream, number) in fences.iter().flat_map(|it| it.transactions.iter().map(|n| (it.stream, *n))) {
                     changes.extend(due::commit(subtask, stream, number, &moves, &mut ground)?);
                 }
                 apply::apply(subtask, &transactions, changes, steps, &mut ground);
-            } else if !steps.is_empty() && fences.iter().any(|it| it.stream == StreamId::TABLE_COPY) {
-                ground
-                    .verdict
-                    .violation(|| format!("{at}: {}: the copy of a single table cannot be proven", subtask.name));
-            } else if let Some(marked) = marked.get(&key) {
-                ours.extend(&marked.tables);
-                copy::copy(subtask, marked, steps, copied, &mut ground)?;
+            } else if let Some(checkpoints) = checkpoints.get(&key).filter(|it| it.advanced().next().is_some()) {
+                ours.extend(
+                    checkpoints.written.iter().filter_map(|it| subtask.source.target_of(&it.table, ground.tables)),
+                );
+                copy::copy(subtask, checkpoints, &steps, &mut ground)?;
             } else {
-                empty(subtask, steps, &mut ground);
+                copy::empty(subtask, fences.first().map(|it| it.stream), &steps, &mut ground);
+            }
+            if let Some(checkpoints) = checkpoints.get(&key) {
+                checkpoints.count(subtask, ground.verdict);
             }
             due::move_tables(subtask, &moves, &mut ground)?;
             for (stream, (low_watermark, _)) in reached() {
@@ -235,16 +232,6 @@ impl Checker {
             }
         }
         Ok(())
-    }
-
-    fn copy_position(&mut self, subtask: &(String, String), position: &LogPosition) -> u32 {
-        let index = self.subtasks.get(subtask).map_or(0, |subtask| subtask.index);
-        let is_it = |(of, known): &(u64, LogPosition)| *of == index && known == position;
-        let at = self.copy_positions.iter().position(is_it).unwrap_or_else(|| {
-            self.copy_positions.push((index, position.clone()));
-            self.copy_positions.len() - 1
-        });
-        u32::try_from(at + 1).unwrap_or(u32::MAX)
     }
 
     /// Separates the rows of a transaction by kind, and reads the rows of the meta tables.
@@ -286,7 +273,9 @@ impl Checker {
         }
         for (key, fence) in &sorted.fences {
             let Some(subtask) = self.subtasks.get(key) else { continue };
-            for checkpoint in sorted.marked.get(key).into_iter().filter_map(|marked| marked.epoch) {
+            for checkpoint in
+                sorted.checkpoints.get(key).into_iter().flat_map(|it| &it.written).map(|chunk| chunk.epoch)
+            {
                 if checkpoint != fence.epoch {
                     self.verdict.violation(|| {
                         format!(
@@ -297,10 +286,9 @@ impl Checker {
                 }
             }
         }
-        let bare = sorted
-            .marked
-            .iter()
-            .filter(|(key, marked)| marked.n_rows != 0 && !sorted.fences.iter().any(|(fenced, _)| fenced == *key));
+        let bare = sorted.checkpoints.iter().filter(|(key, checkpoints)| {
+            checkpoints.advanced().next().is_some() && !sorted.fences.iter().any(|(fenced, _)| fenced == *key)
+        });
         for ((task, source), _) in bare {
             self.verdict.violation(|| format!("{at}: {task}/{source}: a chunk's checkpoint changes without a fence"));
         }
@@ -356,17 +344,15 @@ impl Checker {
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
         let key = (any.task.clone(), any.source.clone());
         let Some(subtask) = self.subtasks.get_mut(&key) else { return };
-        let epoch = after.as_ref().map(|after| after.epoch);
-        let name = after.as_ref().or(before.as_ref()).map(|row| row.table.clone());
-        let target = name.and_then(|name| subtask.source.target_of(&name, &mut self.tables));
-        let chunk = subtask.chunk(before, after, target, at, &mut self.verdict);
-        let Some((added, position)) = chunk else { return };
-        let marked = sorted.marked.entry(key).or_default();
-        marked.epoch = epoch;
-        marked.n_rows += added;
-        // The part that was copied before keeps its older position. What is copied now has the newest one.
-        marked.position = marked.position.take().max(position);
-        marked.tables.extend(target);
+        let checkpoints = sorted.checkpoints.entry(key).or_default();
+        if let Some(before) = before {
+            subtask.ranges.remove(&before);
+            checkpoints.before.insert((before.table.clone(), before.chunk), before);
+        }
+        if let Some(after) = after {
+            subtask.ranges.put(after.clone());
+            checkpoints.written.push(after);
+        }
     }
 
     fn finish(&mut self) -> Result<(), text::Error> {
@@ -375,7 +361,7 @@ impl Checker {
             let name = self.tables.name(*table);
             self.verdict.violation(|| format!("{position}: {name} is written without a fence"));
         }
-        let Self { subtasks, tables, rows, copy_positions, verdict, is_safe, tail, .. } = self;
+        let Self { subtasks, tables, rows, verdict, is_safe, tail, .. } = self;
         for subtask in subtasks.values_mut() {
             if subtask.appliers.is_empty() {
                 verdict.violation(|| format!("{}: the target's log has no progress row of it", subtask.name));
@@ -388,18 +374,10 @@ impl Checker {
                 continue;
             }
             subtask.source.finish(tables)?;
-            let mut ground = Ground { tables, rows, copy_positions, is_safe: *is_safe, at: &at, verdict };
+            let mut ground = Ground { tables, rows, is_safe: *is_safe, at: &at, verdict };
             let left = subtask.source.take_changes(0..=u64::MAX, |_, _| true);
             due::missing(subtask, left, "the target is said to have it all", &mut ground);
             last_rows(subtask, &mut ground);
-        }
-        if *tail == Tail::Settled {
-            for (table, n) in rows.displaced() {
-                let name = tables.name(table);
-                verdict.violation(|| {
-                    format!("{at}: {n} rows of {name} were taken away by a REPLACE of others and no change of their own came")
-                });
-            }
         }
         Ok(())
     }
@@ -414,6 +392,7 @@ fn locate(
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
     if !subtask.source.is_numbered() {
+        copy::check_start(subtask, position, ground);
         subtask.streams.advance(stream, low_watermark);
         return subtask.source.begin(low_watermark, position, ground.tables);
     }
@@ -429,31 +408,6 @@ fn locate(
         });
     }
     Ok(())
-}
-
-/// Empties a table whose copy starts again. This is the only case in which an applier may change rows without
-/// committing transactions.
-fn empty(subtask: &mut Subtask, steps: Vec<Step>, ground: &mut Ground<'_>) {
-    let begun: Vec<TableName> = subtask.copied.keys().cloned().collect();
-    let begun: BTreeSet<TableId> = begun
-        .iter()
-        .filter(|table| subtask.is_begun(table))
-        .filter_map(|table| subtask.source.target_of(table, ground.tables))
-        .collect();
-    let mut foreign = BTreeSet::new();
-    for step in steps {
-        if step.after.is_some() || !begun.contains(&step.table) {
-            foreign.insert(step.table);
-        }
-        apply::observe(&step, ground);
-        ground.rows.follow(&step, 0);
-    }
-    for table in foreign {
-        let (at, what) = (ground.at, ground.tables.name(table).clone());
-        ground.verdict.violation(|| {
-            format!("{at}: {}: {what} is written under a fence that commits no transaction", subtask.name)
-        });
-    }
 }
 
 /// Compares the last row of every key that the source's binlog contains.

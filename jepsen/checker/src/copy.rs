@@ -1,110 +1,173 @@
-//! The rows of the full copy: transactions that also write a chunk checkpoint.
+//! The transactions of a copy: those that write chunk checkpoints, and those that empty a table.
 //!
-//! Checks that rows are written to the tables to which they are routed, as many as the checkpoint says, under its epoch,
-//! and that a finished chunk is not copied again. If the source's binlog begins early enough, each row must be what the
-//! source had at the position at which the chunk was read. Other rows are counted as not confirmed.
+//! Checks exactly-once.md rules 11, 12 and 14. If the source's binlog begins early enough, each row must also be what
+//! the source had at the position of the read view. Other rows are counted as not confirmed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_fence::StreamId;
+use dm_model::TableName;
 
 use crate::{
     apply::{Ground, observe},
     log::LogPosition,
-    rows::{Entry, KnownRow},
+    meta::{ChunkImage, ChunkState},
+    rows::KnownRow,
     subtask::Subtask,
     tables::{Step, TableId, hash},
     text,
+    verdict::ProofResult,
 };
 
 /// The chunk checkpoints in one transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Marked {
-    /// The target tables for which they allow rows.
-    pub(crate) tables: BTreeSet<TableId>,
-    pub(crate) n_rows: i128,
-    pub(crate) epoch: Option<u64>,
-    pub(crate) position: Option<LogPosition>,
+pub(crate) struct Checkpoints {
+    /// The rows before the transaction, by table and chunk.
+    pub(crate) before: BTreeMap<(TableName, u64), ChunkImage>,
+    pub(crate) written: Vec<ChunkImage>,
 }
 
+impl Checkpoints {
+    /// The checkpoints that record more rows or a larger range, each with its predecessor.
+    pub(crate) fn advanced(&self) -> impl Iterator<Item = (&ChunkImage, Option<&ChunkImage>)> {
+        let begun = self.written.iter().filter(|chunk| chunk.n_rows > 0 || chunk.copied_end().is_some());
+        begun.map(|chunk| (chunk, self.before.get(&(chunk.table.clone(), chunk.chunk)))).filter(|(chunk, before)| {
+            before.is_none_or(|before| (before.n_rows, before.copied_end()) != (chunk.n_rows, chunk.copied_end()))
+        })
+    }
+
+    /// Counts the chunks and table copies that the transaction finishes, even without a further row.
+    pub(crate) fn count(&self, subtask: &Subtask, verdict: &mut ProofResult) {
+        let is_done = |chunk: &ChunkImage| chunk.state == ChunkState::Done;
+        let was_done = |chunk: &ChunkImage| self.before.get(&(chunk.table.clone(), chunk.chunk)).is_some_and(is_done);
+        let mut tables =
+            Vec::from_iter(self.written.iter().filter(|it| is_done(it) && !was_done(it)).map(|it| &it.table));
+        verdict.n_chunks += tables.len() as u64;
+        tables.retain(|table| subtask.streams.of(table) != Some(StreamId::MAIN) && subtask.ranges.is_finished(table));
+        verdict.n_table_copies += BTreeSet::from_iter(tables).len() as u64;
+    }
+}
+
+/// Checks a transaction that advances checkpoints.
 pub(crate) fn copy(
     subtask: &mut Subtask,
-    marked: &Marked,
-    steps: Vec<Step>,
-    copied: u32,
+    checkpoints: &Checkpoints,
+    steps: &[Step],
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
-    let at = ground.at;
-    if let Some(position) = &marked.position {
-        subtask.source.copied_at(position, ground.tables)?;
-    }
-    let is_at_position = marked.position.as_ref().is_some_and(|position| subtask.source.taken() <= position);
-    // The log shows a REPLACE as a delete and an insert, or as an update. This update may be of another row that had a
-    // value of the other key. So only the new rows are counted.
-    let n_rows: i128 = steps.iter().map(|step| i128::from(step.after.is_some())).sum();
-    let other_columns = subtask.source.differing_targets(ground.tables);
-    let mut taken = BTreeSet::new();
-    for step in steps {
-        if !marked.tables.contains(&step.table) {
-            let what = ground.tables.name(step.table).clone();
+    let who = format!("{}: {}", ground.at, subtask.name);
+    let (mut n_counted, mut by_target) = (0, BTreeMap::<_, Vec<&ChunkImage>>::new());
+    subtask.is_copied = true;
+    for (chunk, before) in checkpoints.advanced() {
+        if before.is_some_and(|before| before.state == ChunkState::Done) {
             ground
                 .verdict
-                .violation(|| format!("{at}: {}: rows of {what} come with a chunk of another table", subtask.name));
+                .violation(|| format!("{who}: chunk {} of {} is copied again after its end", chunk.chunk, chunk.table));
         }
-        ground.verdict.n_copied += u64::from(step.after.is_some());
-        let Some(key) = step.key else {
-            if step.before.is_some() {
-                let what = ground.tables.name(step.table).clone();
-                ground
-                    .verdict
-                    .violation(|| format!("{at}: {}: rows of {what}, which has no key, go with a chunk", subtask.name));
-            }
-            continue;
-        };
-        observe(&step, ground);
-        let Some(image) = &step.after else {
-            let is_ours =
-                ground.rows.get(step.table, key).is_some_and(|entry| entry.copied > 0 || entry.transaction > 0);
-            ground.rows.follow(&step, 0);
-            if is_ours {
-                taken.insert((step.table, key));
-            }
-            continue;
-        };
-        taken.remove(&(step.table, key));
-        ground.rows.settle(step.table, key);
-        let row = hash(image);
-        let there = subtask.source.rows.get(step.table, key).map(|entry| entry.row).filter(|_| is_at_position);
-        match there {
-            Some(KnownRow::Is(_)) if other_columns.contains(&step.table) => {}
-            Some(KnownRow::Is(known)) if known == row => ground.verdict.n_confirmed += 1,
-            Some(KnownRow::Is(_) | KnownRow::Absent) => {
-                let what = ground.tables.describe(step.table, image);
-                let position = marked.position.clone().unwrap_or_default();
-                ground.verdict.violation(|| {
-                    format!(
-                        "{at}: {}: copied {what}, which the source did not have like this at {position}",
-                        subtask.name
-                    )
-                });
-            }
-            Some(KnownRow::Present) | None => {}
-        }
-        let transaction = ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
-        ground.rows.put(step.table, key, Entry { row: KnownRow::Is(row), transaction, copied });
+        n_counted += i128::from(chunk.n_rows) - before.map_or(0, |before| i128::from(before.n_rows));
+        check_view(subtask, chunk, ground)?;
+        by_target.entry(subtask.source.target_of(&chunk.table, ground.tables)).or_default().push(chunk);
     }
-    for (table, key) in taken {
-        ground.rows.displace(table, key);
-        if !subtask.is_mixed(table, ground.tables.facts(table).is_coupled) {
-            let what = ground.tables.name(table).clone();
-            ground.verdict.violation(|| format!("{at}: {}: a row of {what} goes with a chunk", subtask.name));
+    for target in steps.iter().map(|step| step.table).collect::<BTreeSet<_>>() {
+        let steps: Vec<&Step> = steps.iter().filter(|step| step.table == target).collect();
+        match by_target.get(&Some(target)) {
+            Some(chunks) => check_rows(subtask, target, chunks, &steps, ground),
+            None => {
+                let what = ground.tables.name(target);
+                ground.verdict.violation(|| format!("{who}: rows of {what} come with a chunk of another table"));
+            }
         }
     }
-    if n_rows != marked.n_rows {
+    let n_rows = steps.iter().filter(|step| step.after.is_some()).count() as u64;
+    ground.verdict.n_copied += n_rows;
+    if i128::from(n_rows) != n_counted {
         ground.verdict.violation(|| {
-            format!(
-                "{at}: {}: the chunk's checkpoint counts {} rows more, the transaction has {n_rows}",
-                subtask.name, marked.n_rows
-            )
+            format!("{who}: the chunk's checkpoint counts {n_counted} rows more, the transaction has {n_rows}")
         });
     }
     Ok(())
+}
+
+/// Rule 11: the stored progress of the table's stream is exactly the position of the view.
+fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>) -> Result<(), text::Error> {
+    let (view, table) = (chunk.position.clone().unwrap_or_default(), &chunk.table);
+    if !subtask.source.is_numbered() {
+        return subtask.source.follow_to(&view, ground.tables);
+    }
+    let is_at_view = match subtask.streams.exact_progress(table) {
+        Some(number) => subtask.source.is_end_of(number, &view, ground.tables)? != Some(false),
+        None => false,
+    };
+    if !is_at_view {
+        let (at, name) = (ground.at, &subtask.name);
+        ground.verdict.violation(|| {
+            format!("{at}: {name}: {table} is copied at {view}, which is not the stored progress of its stream")
+        });
+    }
+    ground.verdict.n_later_rounds += u64::from(subtask.views.insert(view));
+    Ok(())
+}
+
+/// Rule 11 for the first round, which precedes all streams.
+pub(crate) fn check_start(subtask: &Subtask, start: &LogPosition, ground: &mut Ground<'_>) {
+    let mut views = subtask.ranges.all().filter_map(|chunk| chunk.copied_end().and(chunk.position.as_ref()));
+    if let Some(view) = views.find(|view| *view != start) {
+        let (at, name) = (ground.at, &subtask.name);
+        ground
+            .verdict
+            .violation(|| format!("{at}: {name}: replication starts at {start}, but rows are copied at {view}"));
+    }
+}
+
+fn check_rows(subtask: &Subtask, target: TableId, chunks: &[&ChunkImage], steps: &[&Step], ground: &mut Ground<'_>) {
+    let who = format!("{}: {}", ground.at, subtask.name);
+    let view = chunks.iter().find_map(|chunk| chunk.position.clone()).unwrap_or_default();
+    let row_at_view = subtask.source.rows_at(&view, target, |table| chunks.iter().any(|chunk| chunk.table == *table));
+    let has_other_columns = subtask.source.differing_targets(ground.tables).contains(&target);
+    let may_overwrite = chunks.iter().any(|chunk| chunk.is_replicated);
+    let overwritten: BTreeSet<_> =
+        steps.iter().filter(|it| may_overwrite && it.after.is_some()).map(|it| it.key).collect();
+    for step in steps {
+        if let Some(image) = step.before.as_ref().filter(|_| !overwritten.contains(&step.key)) {
+            ground.verdict.violation(|| format!("{who}: a chunk removes {}", ground.tables.describe(target, image)));
+        }
+        let Some(key) = step.key else { continue };
+        observe(step, ground);
+        ground.rows.follow(step, ground.rows.get(target, key).map_or(0, |entry| entry.transaction));
+        let Some(image) = &step.after else { continue };
+        match row_at_view(key) {
+            Some(KnownRow::Is(_)) if has_other_columns => {}
+            Some(KnownRow::Is(known)) if known == hash(image) => ground.verdict.n_confirmed += 1,
+            Some(KnownRow::Is(_) | KnownRow::Absent) => {
+                let what = ground.tables.describe(target, image);
+                ground
+                    .verdict
+                    .violation(|| format!("{who}: copied {what}, which the source did not have like this at {view}"));
+            }
+            Some(KnownRow::Present) | None => {}
+        }
+    }
+}
+
+/// Checks a transaction without source transactions or chunks. It may only delete rows that no stream maintains: those
+/// of a table of which nothing is covered, or of a suspended table whose copy is prepared.
+pub(crate) fn empty(subtask: &Subtask, stream: Option<StreamId>, steps: &[Step], ground: &mut Ground<'_>) {
+    for target in steps.iter().map(|step| step.table).collect::<BTreeSet<_>>() {
+        let has_key = !ground.tables.facts(target).key.is_empty();
+        let planned = subtask.ranges.all().map(|chunk| &chunk.table);
+        let is_emptied = planned
+            .filter(|table| !subtask.source.is_numbered() || subtask.ranges.covers_nothing(table, has_key))
+            .chain(subtask.streams.suspended().filter(|_| stream == Some(StreamId::TABLE_COPY)))
+            .any(|table| subtask.source.target_of(table, ground.tables) == Some(target));
+        if !is_emptied || steps.iter().any(|step| step.table == target && step.after.is_some()) {
+            let (at, name, what) = (ground.at, &subtask.name, ground.tables.name(target));
+            ground
+                .verdict
+                .violation(|| format!("{at}: {name}: {what} is written under a fence that commits no transaction"));
+        }
+    }
+    for step in steps {
+        observe(step, ground);
+        ground.rows.follow(step, 0);
+    }
 }

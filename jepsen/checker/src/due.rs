@@ -1,17 +1,18 @@
 //! Decides when a change of the source must be in the target.
 //!
 //! It is due in the transaction in which the stream of its table commits it. If that stream passes it in any other way,
-//! it is lost, unless the copy contains it.
+//! it is lost, unless its key is not covered.
 
 use std::collections::BTreeMap;
 
 use dm_fence::StreamId;
 
 use crate::{
-    apply::{Ground, fate, image_of},
-    overlap::Fate,
+    apply::{Ground, image_of, is_covered},
+    meta::ChunkState,
     source::ExpectedChange,
-    streams::Moves,
+    statement::names,
+    streams::{Move, Moves},
     subtask::Subtask,
     text,
 };
@@ -37,11 +38,18 @@ pub(crate) fn commit(
         return Ok(Vec::new());
     }
     subtask.streams.commit(stream, number);
+    // Changes behind a DDL that will restart their table's copy are skipped before its marker is committed. They are
+    // judged when the watermark covers them.
+    let restarts = open_ddls_of_unfinished(subtask, stream, number);
     // A batch may contain the DDL at which a table leaves, and transactions from before and after it.
     let due = subtask.source.take_changes(number..=number, |_, table| {
         subtask.streams.of(table) == Some(stream)
+            && !restarts.iter().any(|sql| names(sql, &table.table))
             && moves.get(table).is_none_or(|it| it.to == Some(stream) || number < it.since)
     });
+    for change in &due {
+        subtask.streams.note_change(subtask.source.table(change.source_table), number);
+    }
     subtask.n_changes += due.len() as u64;
     ground.verdict.n_changes += due.len() as u64;
     if stream != StreamId::MAIN {
@@ -50,18 +58,29 @@ pub(crate) fn commit(
     Ok(due)
 }
 
+/// The DDLs before transaction `number` that name an unfinished table, and that the stream has not committed.
+fn open_ddls_of_unfinished(subtask: &Subtask, stream: StreamId, number: u64) -> Vec<String> {
+    let Subtask { source, streams, ranges, .. } = subtask;
+    let open =
+        source.ddls.range(streams.low_watermark(stream)..number).filter(|(n, _)| !streams.has_passed(stream, **n));
+    let names_unfinished =
+        |sql: &&String| ranges.all().any(|it| it.state != ChunkState::Done && names(sql, &it.table.table));
+    open.map(|(_, sql)| sql).filter(names_unfinished).cloned().collect()
+}
+
 /// Tables get another stream, or none. They must have all changes that they will not get there.
 pub(crate) fn move_tables(subtask: &mut Subtask, moves: &Moves, ground: &mut Ground<'_>) -> Result<(), text::Error> {
     let Some(newest) = moves.values().map(|it| it.since).max() else { return Ok(()) };
     subtask.source.reach(newest.saturating_sub(1), ground.tables)?;
     let passed = subtask.source.take_changes(0..=u64::MAX, |number, table| {
-        let is_passed = |stream| subtask.streams.has_passed(stream, number);
-        moves.get(table).is_some_and(|it| number < it.since || it.to.is_some_and(is_passed))
+        // A suspended table may still be copied, so it is checked when it gets a stream.
+        let Some(Move { to: Some(stream), since }) = moves.get(table) else { return false };
+        number < *since || subtask.streams.has_passed(*stream, number)
     });
     missing(subtask, passed, "its table moves to a place after it", ground);
     for (table, it) in moves {
         ground.verdict.n_returns += u64::from(it.to == Some(StreamId::MAIN) && subtask.streams.of(table) != it.to);
-        subtask.streams.assign(table.clone(), it.to);
+        subtask.streams.assign(table.clone(), *it);
     }
     Ok(())
 }
@@ -93,10 +112,10 @@ pub(crate) fn cover(
 pub(crate) fn missing(subtask: &Subtask, changes: Vec<ExpectedChange>, why: &str, ground: &mut Ground<'_>) {
     let mut lost = BTreeMap::new();
     for change in changes.into_iter().filter(|it| !subtask.earlier.contains(&it.transaction)) {
-        let entry = change.step.key.and_then(|key| ground.rows.get(change.step.table, key));
-        match fate(subtask, &change, entry, ground) {
-            Fate::Left | Fate::Either => ground.verdict.n_skipped_changes += 1,
-            Fate::Again | Fate::Made => drop(lost.insert(change.transaction, change)),
+        if is_covered(subtask, &change, None, ground) {
+            lost.insert(change.transaction, change);
+        } else {
+            ground.verdict.n_skipped_changes += 1;
         }
     }
     for (number, ExpectedChange { step, end, .. }) in lost {

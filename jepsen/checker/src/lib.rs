@@ -35,29 +35,25 @@
 //! - A stream applies exactly the changes of the tables that `dm_table_stream` gives to it. That table is only written
 //!   under a fence.
 //! - When a table moves, it lacks no change before its `since`, and none that its next stream has passed.
-//! - Progress goes back only when the control stream resets a catch-up stream that has no table.
+//! - Progress goes back only when the control stream resets a catch-up stream that has no table, or when a table
+//!   copy resets its own.
 //! - With `shard-mode`, values are compared by the names of their columns. The target must have every column that the
 //!   shard had. A column that the shard lacks is compared from the row's first change after the shard has got it.
 //! - A merged table does not get the same DDL twice in a row under two announcements, whichever subtasks make them.
 //!
-//! # What is proven of the full copy
+//! # What is proven of copies
 //!
-//! Chunks are written by transactions of their own. They may have been read at different positions of the source's
-//! binlog.
+//! The same holds for the first copy and for `table copy`.
 //!
+//! - When a chunk is written, the stored progress of its table's stream is exactly the position of the read view.
+//!   Replication starts at the position of the first round.
 //! - Each chunk is finished once, under the epoch of its fence, in the table to which it is routed, with as many rows
 //!   as its checkpoint says.
 //! - Each copied row is compared with the row that the source's binlog gives for the position of the chunk. This is not
 //!   possible for rows that are older than the log. [`ProofResult::n_confirmed`] says how many rows were compared. The
 //!   others are checked at their next change, because its row before must be the copied one.
-//! - A change at or before the position of its key's chunk must not be applied, and a later one must be. If no chunk
-//!   contained the key, its first changes up to the newest position may be missing. The remaining ones must fit the row
-//!   as it was.
-//! - Sometimes a value may have moved from one chunk to another: with a second unique key, with an order that only the
-//!   server knows, or with shards of one target table. If the chunks of such a table have several positions, every
-//!   change between the oldest and the newest position must be repeated. Afterwards the row must be as in the source;
-//!   the row before is not compared. Such a REPLACE may remove another row that had the same value in the other key.
-//!   This row must then have a change of its own later. After the newest position, the table is compared as any other.
+//! - A change is applied if and only if its key is in a covered range.
+//! - A chunk removes no row. Only one with `is_replicated` overwrites rows, each by its own key.
 //!
 //! # What is not proven
 //!
@@ -70,7 +66,10 @@
 //! - The effect of a DDL is only visible in later rows. The columns of a key must keep their positions.
 //! - The names of columns come from the DDL in the logs, read by the product's `dm-ddl`. If a log lacks the CREATE
 //!   TABLE, values are compared by position.
-//! - The copy of a single table while others replicate, and the DELETE for a truncated shard, are reported as violations.
+//! - The order of keys is known for integers only. In an unfinished table, another key counts as covered if the target
+//!   has or gets its row. A wrong decision shows later: the row is copied twice, or is missing at the end.
+//! - The DELETE for a truncated shard, the repair of new AUTO_INCREMENT values, and the REPLACE of a resumed copy without
+//!   replication are reported as violations.
 
 mod apply;
 mod checker;
@@ -80,7 +79,7 @@ mod ddl;
 mod due;
 mod log;
 mod meta;
-mod overlap;
+mod ranges;
 mod rows;
 mod source;
 mod statement;

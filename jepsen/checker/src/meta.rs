@@ -31,6 +31,9 @@ pub(crate) struct ProgressImage {
     pub(crate) is_as_written: bool,
 }
 
+/// A key at which a chunk begins or ends, as it is stored.
+pub(crate) type Bound = Vec<u8>;
+
 /// A row of `dm_snapshot_chunk`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChunkImage {
@@ -39,6 +42,10 @@ pub(crate) struct ChunkImage {
     pub(crate) table: TableName,
     pub(crate) chunk: u64,
     pub(crate) epoch: u64,
+    pub(crate) lower: Option<Bound>,
+    pub(crate) upper: Option<Bound>,
+    pub(crate) last: Option<Bound>,
+    pub(crate) is_replicated: bool,
     pub(crate) state: ChunkState,
     pub(crate) n_rows: u64,
     pub(crate) position: Option<LogPosition>,
@@ -179,6 +186,10 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
         table: TableName::new(fields.text(3)?, fields.text(4)?),
         chunk: fields.number(5)?,
         epoch: fields.number(6)?,
+        lower: fields.optional(7, unquote)?,
+        upper: fields.optional(8, unquote)?,
+        last: fields.optional(9, unquote)?,
+        is_replicated: fields.optional(19, unsigned)? == Some(1),
         state,
         n_rows: fields.number(11)?,
         position: fields.position(13, 14)?,
@@ -189,6 +200,9 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
 pub(crate) fn table_stream(image: &[u8]) -> Option<((String, String), TableName, Move)> {
     let fields = Fields::new(image);
     let to = fields.optional(5, |raw| u32::try_from(unsigned(raw)?).ok().map(StreamId))?;
+    // The stream that prepares a table copy is not stored as the table's stream.
+    let is_replayed = String::from_utf8_lossy(image).contains(r#""rows":"Replaying""#);
+    let to = to.or(is_replayed.then_some(StreamId::TABLE_COPY));
     let table = TableName::new(fields.text(3)?, fields.text(4)?);
     Some(((fields.text(1)?, fields.text(2)?), table, Move { to, since: fields.number(6)? }))
 }

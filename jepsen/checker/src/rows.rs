@@ -15,13 +15,17 @@ pub(crate) enum KnownRow {
     Is(u64),
 }
 
+impl KnownRow {
+    pub(crate) fn of(image: Option<&[u8]>) -> Self {
+        image.map_or(Self::Absent, |image| Self::Is(hash(image)))
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Entry {
     pub(crate) row: KnownRow,
     /// The last transaction that changed it (of any subtask), or 0.
     pub(crate) transaction: u64,
-    /// The number of the position at which it was copied, counted from 1; 0 if it was not copied.
-    pub(crate) copied: u32,
 }
 
 #[derive(Debug, Default)]
@@ -29,8 +33,6 @@ pub(crate) struct Rows {
     entries: BTreeMap<(TableId, Key), Entry>,
     /// Tables that may contain rows which are not in the log.
     foggy: BTreeSet<TableId>,
-    /// Rows that were replaced because of another key, until their own change is read.
-    displaced: BTreeSet<(TableId, Key)>,
 }
 
 impl Rows {
@@ -50,30 +52,7 @@ impl Rows {
     /// Processes a change. Rows without a key are ignored.
     pub(crate) fn follow(&mut self, step: &Step, transaction: u64) {
         let Some(key) = step.key else { return };
-        let row = step.after.as_ref().map_or(KnownRow::Absent, |image| KnownRow::Is(hash(image)));
-        let entry = self.entries.entry((step.table, key)).or_insert(Entry { row, transaction, copied: 0 });
-        entry.row = row;
-        entry.transaction = transaction;
-    }
-
-    /// A REPLACE of another row has removed this one.
-    pub(crate) fn displace(&mut self, table: TableId, key: Key) {
-        self.displaced.insert((table, key));
-    }
-
-    /// The row has had its own change.
-    pub(crate) fn settle(&mut self, table: TableId, key: Key) {
-        self.displaced.remove(&(table, key));
-    }
-
-    /// For each table, the number of rows that were removed by a REPLACE of another row and had no change of their own
-    /// afterwards.
-    pub(crate) fn displaced(&self) -> BTreeMap<TableId, u64> {
-        let mut n_rows = BTreeMap::new();
-        for (table, _) in &self.displaced {
-            *n_rows.entry(*table).or_default() += 1;
-        }
-        n_rows
+        self.put(step.table, key, Entry { row: KnownRow::of(step.after.as_deref()), transaction });
     }
 
     /// The table definition has changed: the rows still exist, but with other values.
@@ -88,9 +67,8 @@ impl Rows {
     /// All rows were deleted.
     pub(crate) fn clear(&mut self, table: TableId) {
         for (_, entry) in self.entries.range_mut((table, Key(0))..=(table, Key(u64::MAX))) {
-            *entry = Entry { row: KnownRow::Absent, transaction: entry.transaction, copied: 0 };
+            entry.row = KnownRow::Absent;
         }
-        self.displaced.retain(|(other, _)| *other != table);
     }
 
     /// Nothing is known about the table any more.
@@ -101,7 +79,6 @@ impl Rows {
             self.entries.remove(key);
         });
         self.foggy.insert(table);
-        self.displaced.retain(|(other, _)| *other != table);
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TableId, Key, Entry)> + '_ {

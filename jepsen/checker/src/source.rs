@@ -22,9 +22,9 @@ use dm_rules::{
 use crate::{
     columns::{Columns, Names},
     log::{Log, LogPosition},
-    rows::Rows,
+    rows::{KnownRow, Rows},
     statement::{Effect, effect, is_ddl, names},
-    tables::{Step, TableId, Tables},
+    tables::{Key, Step, TableId, Tables},
     text::{self, Event, Reader},
 };
 
@@ -100,21 +100,19 @@ pub(crate) struct Source {
     pub(crate) slice_rows: u32,
     /// Transactions that were read but not taken yet.
     ahead: VecDeque<Transaction>,
-    /// Transactions that were taken since the first copy but have no number yet.
-    held: VecDeque<Transaction>,
     /// Transactions with a number that are still needed.
     pending: BTreeMap<u64, Transaction>,
     /// The number of the next transaction; `None` until the start of the stream is known.
     next: Option<u64>,
-    /// The end of the last transaction that was taken.
-    taken: LogPosition,
+    /// The end of the last DDL that was taken, for each target table that it may have changed.
+    last_ddls: BTreeMap<TableId, LogPosition>,
+    /// The DDLs that have a number.
+    pub(crate) ddls: BTreeMap<u64, String>,
     /// The ends of recent transactions.
     ends: BTreeMap<u64, LogPosition>,
-    /// The source's rows at the position `taken`, as far as the log shows them.
+    /// The source's rows after the last transaction that was taken, as far as the log shows them.
     pub(crate) rows: Rows,
     is_recording: bool,
-    /// The task has a full copy, so the log is followed from its beginning.
-    is_copied: bool,
 }
 
 impl Source {
@@ -137,23 +135,18 @@ impl Source {
             slice_bytes: Self::SLICE_BYTES,
             slice_rows: 0,
             ahead: VecDeque::new(),
-            held: VecDeque::new(),
             pending: BTreeMap::new(),
             next: None,
-            taken: LogPosition::default(),
+            last_ddls: BTreeMap::new(),
+            ddls: BTreeMap::new(),
             ends: BTreeMap::new(),
             rows: Rows::default(),
             is_recording: false,
-            is_copied: false,
         }
     }
 
     pub(crate) fn is_numbered(&self) -> bool {
         self.next.is_some()
-    }
-
-    pub(crate) fn taken(&self) -> &LogPosition {
-        &self.taken
     }
 
     /// A source table by its number in the steps.
@@ -196,20 +189,33 @@ impl Source {
         due
     }
 
-    /// Rows were copied at this position, so the changes up to it must lead to the copied rows.
-    pub(crate) fn copied_at(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
+    /// Follows the rows from the beginning of the log up to the position of the first round.
+    pub(crate) fn follow_to(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
         self.is_recording = true;
-        while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *position) {
-            if let Some(transaction) = self.take(tables)? {
-                match self.next {
-                    Some(number) => self.number(number, transaction),
-                    // After the first position, everything must be replicated.
-                    None if self.is_copied => self.held.push_back(transaction),
-                    None => {}
-                }
-            }
+        self.take_to(position, tables)
+    }
+
+    /// Looks up rows as of `view`, where the stream of the copied tables stands. Other streams may have read on, but
+    /// then the later changes of these tables are still pending.
+    pub(crate) fn rows_at(
+        &self,
+        view: &LogPosition,
+        target: TableId,
+        is_copied: impl Fn(&TableName) -> bool,
+    ) -> impl Fn(Key) -> Option<KnownRow> {
+        let mut changed = BTreeMap::new();
+        let later = self.pending.values().filter(|it| it.end > *view).flat_map(|it| &it.steps);
+        for Change { step, .. } in later.filter(|it| is_copied(self.table(it.source_table))) {
+            changed.entry(step.key).or_insert_with(|| KnownRow::of(step.before.as_deref()));
         }
-        self.is_copied = true;
+        let is_known = self.last_ddls.get(&target).is_none_or(|ddl| ddl <= view);
+        move |key| changed.get(&Some(key)).copied().or(self.rows.get(target, key).map(|it| it.row)).filter(|_| is_known)
+    }
+
+    fn take_to(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
+        while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *position) {
+            self.take(tables)?;
+        }
         Ok(())
     }
 
@@ -220,18 +226,8 @@ impl Source {
         position: &LogPosition,
         tables: &mut Tables,
     ) -> Result<(), text::Error> {
-        while self.held.front().is_some_and(|transaction| transaction.end <= *position) {
-            self.held.pop_front();
-        }
         self.next = Some(low_watermark + 1);
-        for (transaction, number) in std::mem::take(&mut self.held).into_iter().zip(low_watermark + 1..) {
-            self.number(number, transaction);
-        }
-        if self.pending.is_empty() {
-            while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *position) {
-                self.take(tables)?;
-            }
-        }
+        self.take_to(position, tables)?;
         self.is_recording = true;
         Ok(())
     }
@@ -277,6 +273,7 @@ impl Source {
         while self.ends.first_key_value().is_some_and(|(first, _)| first + Self::MAX_ENDS < number) {
             self.ends.pop_first();
         }
+        self.ddls.extend(transaction.statement.clone().map(|sql| (number, sql)));
         self.pending.insert(number, transaction);
         self.next = Some(number + 1);
     }
@@ -289,20 +286,19 @@ impl Source {
     fn take(&mut self, tables: &mut Tables) -> Result<Option<Transaction>, text::Error> {
         self.fill(tables)?;
         let Some(transaction) = self.ahead.pop_front() else { return Ok(None) };
-        self.taken = transaction.end.clone();
         if self.is_recording {
             for Change { step, .. } in &transaction.steps {
                 self.rows.follow(step, 0);
             }
             if let Some(statement) = &transaction.statement {
-                self.forget(statement);
+                self.forget(statement, &transaction.end);
             }
         }
         Ok(Some(transaction))
     }
 
     /// A statement may have changed any table that it names. So the rows of these tables are not known any more.
-    fn forget(&mut self, statement: &str) {
+    fn forget(&mut self, statement: &str, end: &LogPosition) {
         for (number, route) in self.routes.iter().enumerate() {
             let Some(Some(route)) = route else { continue };
             let name = self.reader.table(number);
@@ -310,8 +306,9 @@ impl Source {
                 Effect::TableDef if names(statement, &name.table) => self.rows.forget(route.table),
                 Effect::Rows if names(statement, &name.table) => self.rows.lose(route.table),
                 Effect::Schema if names(statement, &name.schema) => self.rows.lose(route.table),
-                Effect::TableDef | Effect::Rows | Effect::Schema => {}
+                Effect::TableDef | Effect::Rows | Effect::Schema => continue,
             }
+            self.last_ddls.insert(route.table, end.clone());
         }
     }
 

@@ -27,7 +27,9 @@ pub(crate) type Moves = BTreeMap<TableName, Move>;
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     progress: BTreeMap<StreamId, Progress>,
-    tables: BTreeMap<TableName, Option<StreamId>>,
+    tables: Moves,
+    /// The newest transaction in which a stream has committed a change of each table.
+    newest: BTreeMap<TableName, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -39,15 +41,32 @@ struct Progress {
 impl Streams {
     /// The stream of a source table; `None` while it is suspended.
     pub(crate) fn of(&self, table: &TableName) -> Option<StreamId> {
-        self.tables.get(table).copied().unwrap_or(Some(StreamId::MAIN))
+        self.tables.get(table).unwrap_or(&Move::ROW_DELETED).to
     }
 
-    pub(crate) fn assign(&mut self, table: TableName, stream: Option<StreamId>) {
-        self.tables.insert(table, stream);
+    pub(crate) fn assign(&mut self, table: TableName, moved: Move) {
+        self.tables.insert(table, moved);
+    }
+
+    pub(crate) fn note_change(&mut self, table: &TableName, transaction: u64) {
+        if self.newest.get(table).is_none_or(|newest| *newest < transaction) {
+            self.newest.insert(table.clone(), transaction);
+        }
+    }
+
+    pub(crate) fn suspended(&self) -> impl Iterator<Item = &TableName> {
+        self.tables.iter().filter(|(_, it)| it.to.is_none()).map(|(table, _)| table)
+    }
+
+    /// The last transaction of a table's stored progress, unless a later change of it is committed.
+    pub(crate) fn exact_progress(&self, table: &TableName) -> Option<u64> {
+        let Move { to, since } = self.tables.get(table).unwrap_or(&Move::ROW_DELETED);
+        let last = to.map_or(since.saturating_sub(1), |stream| self.low_watermark(stream));
+        self.newest.get(table).is_none_or(|newest| *newest <= last).then_some(last)
     }
 
     pub(crate) fn is_free_catch_up(&self, stream: StreamId) -> bool {
-        StreamId::CATCH_UP.contains(&stream) && !self.tables.values().any(|it| *it == Some(stream))
+        StreamId::CATCH_UP.contains(&stream) && !self.tables.values().any(|it| it.to == Some(stream))
     }
 
     pub(crate) fn low_watermark(&self, stream: StreamId) -> u64 {

@@ -7,15 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::{SequenceNumber, StreamId};
-use dm_model::TableName;
 
 use crate::{
-    log::LogPosition,
-    meta::{ChunkImage, ChunkState, ProgressImage},
-    source::Source,
-    streams::Streams,
-    tables::TableId,
-    verdict::ProofResult,
+    log::LogPosition, meta::ProgressImage, ranges::Ranges, source::Source, streams::Streams, verdict::ProofResult,
 };
 
 #[derive(Debug)]
@@ -32,21 +26,10 @@ pub(crate) struct Subtask {
     /// Transactions above `low_watermark` that the main stream had committed before the target's log begins.
     pub(crate) earlier: BTreeSet<u64>,
     pub(crate) n_changes: u64,
-    pub(crate) chunks: BTreeMap<(TableName, u64), ChunkImage>,
-    /// The positions at which the chunks of a source table were read.
-    pub(crate) copied: BTreeMap<TableName, Bounds>,
-    /// The newest of these positions.
-    pub(crate) newest_copy: Option<LogPosition>,
+    pub(crate) ranges: Ranges,
+    /// The positions of the rounds after the first.
+    pub(crate) views: BTreeSet<LogPosition>,
     pub(crate) is_copied: bool,
-}
-
-/// The positions at which the rows of a source table were read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) oldest: LogPosition,
-    pub(crate) newest: LogPosition,
-    /// The target table of these rows.
-    pub(crate) target: Option<TableId>,
 }
 
 /// What a change of a progress row says about its transaction.
@@ -73,9 +56,8 @@ impl Subtask {
             streams: Streams::default(),
             earlier: BTreeSet::new(),
             n_changes: 0,
-            chunks: BTreeMap::new(),
-            copied: BTreeMap::new(),
-            newest_copy: None,
+            ranges: Ranges::default(),
+            views: BTreeSet::new(),
             is_copied: false,
         }
     }
@@ -99,8 +81,11 @@ impl Subtask {
         let (stream, epoch) = (after.stream, after.epoch);
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
         let reached = after.position.clone().map(|position| (after.low_watermark, position));
-        let is_reset =
-            first == Some(StreamId::CONTROL) && self.streams.is_free_catch_up(stream) && after.done.is_empty();
+        let may_reset = match first {
+            Some(StreamId::CONTROL) => self.streams.is_free_catch_up(stream),
+            _ => first == Some(stream) && stream == StreamId::TABLE_COPY,
+        };
+        let is_reset = may_reset && after.done.is_empty();
         if is_reset {
             self.streams.reset(stream, after.low_watermark);
         }
@@ -198,58 +183,5 @@ impl Subtask {
     pub(crate) fn is_committed(&self, stream: StreamId, transaction: u64) -> bool {
         self.streams.has_passed(stream, transaction)
             || (stream == StreamId::MAIN && self.earlier.contains(&transaction))
-    }
-
-    /// Processes a change of a chunk's row. Returns how many rows it adds, and where they were read. `target`: the
-    /// table that they go to.
-    pub(crate) fn chunk(
-        &mut self,
-        before: Option<ChunkImage>,
-        after: Option<ChunkImage>,
-        target: Option<TableId>,
-        at: &LogPosition,
-        verdict: &mut ProofResult,
-    ) -> Option<(i128, Option<LogPosition>)> {
-        let Some(after) = after else {
-            if let Some(before) = before {
-                self.chunks.remove(&(before.table.clone(), before.chunk));
-                self.bounds(&before.table, target);
-            }
-            return None;
-        };
-        let known = self.chunks.insert((after.table.clone(), after.chunk), after.clone()).or(before);
-        self.bounds(&after.table, target);
-        let n_before = known.as_ref().map_or(0, |known| known.n_rows);
-        let added = i128::from(after.n_rows) - i128::from(n_before);
-        let was_done = known.as_ref().is_some_and(|known| known.state == ChunkState::Done);
-        if was_done && (added != 0 || after.state != ChunkState::Done) {
-            verdict.violation(|| {
-                format!("{at}: {}: chunk {} of {} is copied again after its end", self.name, after.chunk, after.table)
-            });
-        }
-        verdict.n_chunks += u64::from(after.state == ChunkState::Done && !was_done);
-        let writes = after.state != ChunkState::Planned;
-        self.is_copied |= writes;
-        Some((added, after.position.filter(|_| writes)))
-    }
-
-    fn bounds(&mut self, table: &TableName, target: Option<TableId>) {
-        let first = (table.clone(), 0);
-        let of_table = self.chunks.range(first..).take_while(|((name, _), _)| name == table);
-        let begun = of_table.filter(|(_, row)| row.state != ChunkState::Planned);
-        let positions: Vec<&LogPosition> = begun.filter_map(|(_, row)| row.position.as_ref()).collect();
-        match (positions.iter().min(), positions.iter().max()) {
-            (Some(oldest), Some(newest)) => {
-                let bounds = Bounds { oldest: (*oldest).clone(), newest: (*newest).clone(), target };
-                self.copied.insert(table.clone(), bounds)
-            }
-            (_, _) => self.copied.remove(table),
-        };
-        self.newest_copy = self.copied.values().map(|bounds| &bounds.newest).max().cloned();
-    }
-
-    /// Returns true if a chunk of the table is partially copied.
-    pub(crate) fn is_begun(&self, table: &TableName) -> bool {
-        self.copied.contains_key(table)
     }
 }

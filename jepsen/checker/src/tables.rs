@@ -18,10 +18,6 @@ pub struct TableFacts {
     /// The columns (counted from 0) that identify a row: the primary key, or a unique key without NULL. Empty if the
     /// table has none.
     pub key: Vec<usize>,
-    /// A change may move a value from one chunk of the copy to another. This is possible if the table has another
-    /// unique key that does not contain all columns of `key`, an enforced foreign key, or a key whose order only the
-    /// server knows. If such a copy has several snapshot positions, it is corrected by REPLACE.
-    pub is_coupled: bool,
 }
 
 /// The number of a target table.

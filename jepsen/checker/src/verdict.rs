@@ -17,7 +17,7 @@ pub struct ProofResult {
     pub n_transactions: u64,
     /// The number of row changes in the sources that were found in the target. A changed key counts twice.
     pub n_changes: u64,
-    /// The number of row changes in the sources that the copy contained already.
+    /// The number of row changes in the sources whose keys were not covered.
     pub n_skipped_changes: u64,
     /// The number of row changes in the target that belong to transactions.
     pub n_target_changes: u64,
@@ -27,6 +27,10 @@ pub struct ProofResult {
     pub n_confirmed: u64,
     /// The number of chunks that were copied completely.
     pub n_chunks: u64,
+    /// The number of positions at which chunks were read after replication had begun.
+    pub n_later_rounds: u64,
+    /// How often the copy of a table was finished outside of the main stream.
+    pub n_table_copies: u64,
     /// The number of DDL pieces that are done.
     pub n_ddls: u64,
     /// The number of DDL pieces that the target executed more than once. If an answer was lost, harmless ones are
@@ -74,6 +78,9 @@ impl fmt::Display for ProofResult {
         )?;
         if self.n_chunks > 0 {
             write!(f, ", {} rows in {} chunks ({} confirmed)", self.n_copied, self.n_chunks, self.n_confirmed)?;
+        }
+        if self.n_later_rounds > 0 {
+            write!(f, ", {} later rounds, {} changes skipped", self.n_later_rounds, self.n_skipped_changes)?;
         }
         if self.n_returns > 0 {
             write!(f, ", {} row changes in {} catch-ups of tables", self.n_caught_up, self.n_returns)?;

@@ -34,7 +34,7 @@ fn judge(run: &Run, tail: Tail) -> ProofResult {
         rules: Rules { router, ..Default::default() },
         log: log(&run.source),
     };
-    let key = TableFacts { key: vec![0], is_coupled: false };
+    let key = TableFacts { key: vec![0] };
     let config = Config {
         meta_schema: "dm_meta".into(),
         subtasks: vec![subtask],

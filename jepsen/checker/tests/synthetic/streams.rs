@@ -127,7 +127,7 @@ fn prove(script: &Script, tail: Tail) -> [ProofResult; 2] {
     [vec![0], vec![]].map(|key| {
         let rules = Rules { is_sharded: true, ..rules() };
         let subtasks = vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: source_log() }];
-        let tables = BTreeMap::from([(TableName::new("there", "m"), TableFacts { key, is_coupled: false })]);
+        let tables = BTreeMap::from([(TableName::new("there", "m"), TableFacts { key })]);
         check(Config { meta_schema: "dm_meta".into(), subtasks, tables, tail, is_safe: false }, target_log(script))
             .unwrap()
     })
@@ -145,7 +145,7 @@ fn accepted(script: &Script) {
 #[track_caller]
 fn rejected(script: &Script, why: &str) {
     let [keyed, keyless] = prove(script, Tail::Open);
-    assert!(keyed.violations.first().is_some_and(|it| it.contains(why)), "{keyed}");
+    assert!(keyed.violations.iter().any(|it| it.contains(why)), "{keyed}");
     assert!(!keyless.is_proven(), "{keyless}");
 }
 
