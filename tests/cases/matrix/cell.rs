@@ -38,6 +38,10 @@ pub(crate) enum Scenario {
     Indexes,
     /// As `Copy`, and several appliers write a table without a key.
     Keyless,
+    /// The first owner is killed once the first round has written rows. The second one runs the later rounds.
+    Rounds,
+    /// The first owner replicates, and copies one table again in short rounds.
+    TableCopy,
     /// A second owner takes over from one that ended or froze inside a transaction.
     Takeover,
     /// A second owner takes over from one that has not completed a DDL.
@@ -54,7 +58,11 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     pub(crate) fn copies(self) -> bool {
-        matches!(self, Self::Copy | Self::Load | Self::Indexes | Self::Keyless)
+        matches!(self, Self::Copy | Self::Load | Self::Indexes | Self::Keyless | Self::Rounds)
+    }
+
+    pub(crate) fn has_short_rounds(self) -> bool {
+        matches!(self, Self::Rounds | Self::TableCopy)
     }
 }
 
@@ -80,7 +88,9 @@ impl Row {
             | Scenario::Copy
             | Scenario::Load
             | Scenario::Indexes
-            | Scenario::Keyless => false,
+            | Scenario::Keyless
+            | Scenario::Rounds
+            | Scenario::TableCopy => false,
         }
     }
 }
@@ -164,10 +174,25 @@ pub(crate) const ROWS: &[Row] = &[
     row("chunk-done", Scenario::Keyless, 1, 3),
     row("shared-scan", Scenario::Keyless, 1, 1),
     row("chunk-checkpoint-done", Scenario::Keyless, 1, 2),
+    row("round-view", Scenario::Rounds, 1, 2),
+    row("round-reached", Scenario::Rounds, 1, 2),
+    row("round-stored", Scenario::Rounds, 1, 2),
+    row("chunk", Scenario::Rounds, 1, 8),
+    row("chunk-checkpoint-done", Scenario::Rounds, 1, 2),
+    row("round-end", Scenario::Rounds, 1, 2),
+    row("commit", Scenario::Rounds, 1, 12),
+    row("copy-complete", Scenario::Rounds, 1, 1),
+    row("table-copy-prepared", Scenario::TableCopy, 1, 1),
+    row("round-view", Scenario::TableCopy, 1, 2),
+    row("round-reached", Scenario::TableCopy, 1, 2),
+    row("round-stored", Scenario::TableCopy, 1, 2),
+    row("chunk", Scenario::TableCopy, 1, 8),
+    row("chunk-checkpoint-done", Scenario::TableCopy, 1, 2),
+    row("round-end", Scenario::TableCopy, 1, 2),
 ];
 
-/// The rows that CI runs: a commit, a DDL and a takeover, each with an unknown outcome, and three kinds of copy.
-pub(crate) const CI_ROWS: [(&str, Scenario); 8] = [
+/// The rows that CI runs: a commit, a DDL and a takeover, each with an unknown outcome, and five kinds of copy.
+pub(crate) const CI_ROWS: [(&str, Scenario); 10] = [
     ("fence-held", Scenario::Sync),
     ("commit", Scenario::Sync),
     ("ddl-executed", Scenario::Sync),
@@ -176,6 +201,8 @@ pub(crate) const CI_ROWS: [(&str, Scenario); 8] = [
     ("commit", Scenario::Copy),
     ("chunk-done", Scenario::Keyless),
     ("commit", Scenario::Load),
+    ("round-reached", Scenario::Rounds),
+    ("chunk", Scenario::TableCopy),
 ];
 
 /// One cell: a row, and a value for each other factor.
@@ -228,6 +255,7 @@ impl Cell {
             | Scenario::Load
             | Scenario::Indexes
             | Scenario::Keyless
+            | Scenario::TableCopy
             | Scenario::LostCommit
             | Scenario::LostDdl
             | Scenario::Drain => {
@@ -238,6 +266,7 @@ impl Cell {
                 let point = ["intent", "ddl", "ddl-executed"][rng.random_range(0..3)];
                 vec![before(point, some, rng.random_range(1..=14)), vec![main]]
             }
+            Scenario::Rounds => vec![before("chunk-done", Action::Kill, 1), vec![main]],
             Scenario::Blocked => vec![before("register", Action::Stop, 2), vec![main]],
         }
     }

@@ -25,6 +25,8 @@ const N_LAST_DDLS: u32 = 4;
 /// More than any owner executes before its fail point.
 const N_BACKLOG_DDLS: u32 = 16;
 const N_TRANSACTIONS_PER_DDL: u32 = 20;
+/// The size of the table `big` where a throttle makes its copy take several rounds.
+pub(crate) const N_ROWS_IN_ROUNDS: u32 = 3000;
 
 /// Creates the schema and its tables. For a copy, there is also a table that is copied in several chunks with several
 /// transactions each.
@@ -41,13 +43,14 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
     ] {
         conn.query_drop(&sql).await.context(sql)?;
     }
-    if scenario.copies() {
+    if scenario.copies() || scenario.has_short_rounds() {
+        let n_rows = if scenario.has_short_rounds() { N_ROWS_IN_ROUNDS } else { 30_000 };
         let digit = "(SELECT 0 d UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 \
                      UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9)";
         conn.query_drop("CREATE TABLE big (id INT PRIMARY KEY, v INT)").await?;
         conn.query_drop(format!(
             "INSERT INTO big SELECT a.d + 10 * b.d + 100 * c.d + 1000 * e.d + 10000 * f.d, b.d FROM {digit} a, {digit} b, {digit} c, \
-             {digit} e, {digit} f WHERE f.d < 3"
+             {digit} e, {digit} f WHERE 1000 * e.d + 10000 * f.d < {n_rows}"
         ))
         .await?;
         conn.query_drop("INSERT INTO k VALUES (1, 1, 1, 'one'), (2, 2, 2, NULL), (3, 3, NULL, 'drei')").await?;
@@ -125,6 +128,22 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
         conn.disconnect().await.context("the writer of DDLs ends")
     });
     clients
+}
+
+/// Adds a client that changes rows all over the table `big`, and moves them between its chunks.
+pub(crate) fn move_rows(clients: &mut Writer, opts: &Opts, schema: &str, seed: u64) {
+    let (opts, schema) = (opts.clone(), schema.to_owned());
+    clients.add(|control| async move {
+        let (mut conn, mut rng) = (in_schema(opts, &schema).await?, StdRng::seed_from_u64(seed));
+        for n in (0..u32::MAX).take_while(|_| !control.is_stopped()) {
+            let [from, to] = [(); 2].map(|()| rng.random_range(0..N_ROWS_IN_ROUNDS));
+            conn.query_drop(format!("DELETE FROM big WHERE id = {to}")).await?;
+            conn.query_drop(format!("UPDATE big SET id = {to}, v = v + 1 WHERE id = {from}")).await?;
+            conn.query_drop(format!("INSERT INTO big VALUES ({from}, {n})")).await?;
+            sleep(DDL_PACE * (1 + n / 100)).await;
+        }
+        conn.disconnect().await.context("the mover of rows ends")
+    });
 }
 
 async fn in_schema(opts: Opts, schema: &str) -> Result<Conn> {

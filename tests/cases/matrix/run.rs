@@ -81,7 +81,7 @@ impl<'a> Run<'a> {
 
     async fn all(&mut self) -> Result<()> {
         let scenario = self.cell.row.scenario;
-        let is_copy = scenario.copies();
+        let has_backlog = !scenario.copies() && scenario != Scenario::TableCopy;
         let opts = self.source.root_opts();
         let since = (Since::now(self.source).await?, Since::now(self.target).await?);
         let from = environment::end_of_log(self.source).await?;
@@ -92,11 +92,14 @@ impl<'a> Run<'a> {
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
-        if !is_copy {
+        if has_backlog {
             load::write_backlog(&opts, &self.schema, self.cell.seed).await.context("write the backlog")?;
         }
         let backlog = environment::n_appended(self.source, &self.schema).await?;
-        let load = load::start(&opts, &self.schema, self.cell.seed, !is_copy);
+        let mut load = load::start(&opts, &self.schema, self.cell.seed, has_backlog);
+        if scenario.has_short_rounds() {
+            load::move_rows(&mut load, &opts, &self.schema, self.cell.seed);
+        }
         let armed = self.cell.lives();
         self.begin_life(armed[0].clone())?;
         self.begin_task(&from).await?;
@@ -106,7 +109,7 @@ impl<'a> Run<'a> {
         for life in &mut self.lives {
             life.wake()?;
         }
-        if is_copy {
+        if !has_backlog {
             // `snapshot.rs` tests tables that change their definition during the copy
             self.wait_sync().await?;
         }
@@ -120,6 +123,8 @@ impl<'a> Run<'a> {
         let source = (self.texts.source.as_str(), since.0);
         let verdict = binlog_text::prove(&self.texts.task, [source], since.1, Tail::Settled).await.context("prove")?;
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
+        ensure!(verdict.n_later_rounds > 1 || !scenario.has_short_rounds(), "too few rounds: {verdict}");
+        ensure!(verdict.n_table_copies == u64::from(scenario == Scenario::TableCopy), "table copies: {verdict:?}");
         Ok(())
     }
 
@@ -161,7 +166,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Does what the situation needs in addition to fail points: loses packets, or tells the owner to shut down.
+    /// Does what the situation needs in addition to fail points: loses packets, orders a copy, or shuts the owner down.
     async fn provoke(&mut self, load: &Writer) -> Result<()> {
         let mut rng = StdRng::seed_from_u64(self.cell.seed);
         match self.cell.row.scenario {
@@ -188,7 +193,14 @@ impl<'a> Run<'a> {
                 .await?;
                 self.lives[0].process.signal(Signal::SIGTERM)?;
             }
+            Scenario::TableCopy => {
+                self.wait_rows().await?;
+                let (dmctl, task) = (self.stream.cluster.dmctl(), self.schema.clone());
+                // The owner may reach its fail point before it answers.
+                tokio::spawn(async move { dmctl.run(&["table", "copy", &task, &format!("{task}.big")]).await });
+            }
             Scenario::Sync
+            | Scenario::Rounds
             | Scenario::Copy
             | Scenario::Load
             | Scenario::Indexes
@@ -214,12 +226,15 @@ impl<'a> Run<'a> {
 
     /// Waits until the copy has finished.
     async fn wait_sync(&self) -> Result<()> {
-        let sql = format!("SELECT COALESCE(MAX(low_watermark_file), '') FROM {}.dm_applier_progress", self.meta);
-        wait::until("the end of the copy", SOON, || async {
-            let found = environment::column(self.target, &sql).await?;
-            Ok(found.first().is_some_and(|file| !file.is_empty()).then_some(()))
-        })
-        .await
+        let meta = &self.meta;
+        let sql = format!(
+            "SELECT COUNT(*) FROM {meta}.dm_applier_progress WHERE low_watermark_file <> '' \
+             AND NOT EXISTS (SELECT 1 FROM {meta}.dm_snapshot_chunk WHERE state <> 'done') \
+             AND NOT EXISTS (SELECT 1 FROM {meta}.dm_deferred_index) \
+             AND NOT EXISTS (SELECT 1 FROM {meta}.dm_table_stream WHERE NOT (stream <=> 0))"
+        );
+        wait::until("the end of the copy", SOON, || async { Ok((self.target.number(&sql).await? > 0).then_some(())) })
+            .await
     }
 
     /// Waits until the target has a newer epoch than `epoch`.
@@ -243,6 +258,8 @@ impl<'a> Run<'a> {
                 target_port: self.proxy.as_ref().map_or(self.target.port(), LossyProxy::port),
                 chunk_rows: if self.cell.row.point.starts_with("chunk") && self.cell.row.scenario == Scenario::Copy {
                     100_000
+                } else if self.cell.row.scenario.has_short_rounds() {
+                    load::N_ROWS_IN_ROUNDS / 3
                 } else {
                     12_000
                 },
@@ -259,6 +276,10 @@ impl<'a> Run<'a> {
         }
         if self.cell.row.point == "page" {
             self.texts.task += "throttle: {copy-rows-per-second: 10000}\n";
+        }
+        if self.cell.row.scenario.has_short_rounds() {
+            self.texts.task = self.texts.task.replace("threads: 2", "max-view-age: 300ms, threads: 2");
+            self.texts.task += "throttle: {copy-rows-per-second: 1000}\n";
         }
         config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
     }
