@@ -6,6 +6,7 @@
 //! merged into `optimistic.items`, and the table `totals`. That one is never altered: a validator leaves the changes
 //! of altered and detached tables to a scan, so shards alone may give it no change to compare. It does no I/O.
 
+pub(crate) mod archive;
 pub mod shop;
 
 use std::{net::Ipv4Addr, path::Path};
@@ -96,6 +97,7 @@ pub fn statements(k: u64) -> Vec<String> {
             statements.push(format!("INSERT INTO {name} VALUES ({id}, 0, 1, 2)"));
         }
     }
+    statements.extend(archive::statements(k));
     statements
 }
 

@@ -141,7 +141,9 @@ impl Environment {
             self.start_task(mode, &self.task_yaml(task, mode)).await?;
         }
         wait::until("all subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
-            .await
+            .await?;
+        // This task starts last, so that the first faults hit its first copy.
+        self.start_task(data::archive::TASK, &data::archive::task_yaml(self.target_at)).await
     }
 
     /// Creates a task from `NAME.yaml`. On a busy machine its subtasks may start later than dmctl waits for them.
@@ -322,7 +324,8 @@ impl Environment {
             sources.push((self.source_yaml(k)?, server.lock().await));
         }
         let sources: Vec<_> = sources.iter().map(|(text, server)| (text.as_str(), Since::from(&**server))).collect();
-        let tasks = data::TASKS.map(|(task, mode)| self.task_yaml(task, mode));
+        let [first, second] = data::TASKS.map(|(task, mode)| self.task_yaml(task, mode));
+        let tasks = [first, second, data::archive::task_yaml(self.target_at)];
         binlog_text::prove_tasks(&tasks.each_ref().map(String::as_str), &sources, Since::from(&*target), tail).await
     }
 
@@ -345,7 +348,8 @@ impl Environment {
         for (name, text) in logs {
             fs::write(folder.join(format!("{name}.log")), text).with_context(|| format!("keep the log of {name}"))?;
         }
-        let files = ["optimistic.yaml", "pessimistic.yaml", "shop.yaml", "source-1.yaml", "source-2.yaml"];
+        let files =
+            ["optimistic.yaml", "pessimistic.yaml", "archive.yaml", "shop.yaml", "source-1.yaml", "source-2.yaml"];
         for name in files.into_iter().filter(|name| self.folder.path().join(name).exists()) {
             fs::copy(self.folder.path().join(name), folder.join(name)).with_context(|| format!("keep {name}"))?;
         }

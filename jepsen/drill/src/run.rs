@@ -4,6 +4,7 @@
 //! Differences, interruptions and faults without an effect are part of the outcome, and so is an incomplete run: what
 //! was recorded until then is kept and checked.
 
+mod copies;
 mod cutover;
 mod damage;
 mod merged;
@@ -186,11 +187,12 @@ struct Faulted {
     n_alters: usize,
 }
 
-/// Executes the steps while shards are altered and sources move.
+/// Executes the steps while shards are altered, tables are copied and sources move.
 async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync)) -> Faulted {
     let Gauges { env, samples, .. } = gauges;
     let record = Record::new(env.begun(), plan.slowdown());
     let shard_clients = TASKS.map(|(_, mode)| shards::start(env, &record, mode, plan.seed));
+    let copies = copies::start(env, &record, plan.seed);
     let churn =
         (plan.move_every_ms > 0).then(|| source_moves::start(env, &record, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
@@ -219,6 +221,7 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     }
     let n_alters: Result<usize> = join_all(shard_clients).await.into_iter().map(|ended| ended?).sum();
     findings.extend(n_alters.as_ref().err().map(|error| unknown("run: shards are written and altered", error)));
+    findings.extend(copies.await.unwrap_or_else(|error| vec![unknown("run: tables are copied", &error.into())]));
     Faulted { happened, played, findings, n_alters: n_alters.unwrap_or_default() }
 }
 
@@ -315,8 +318,16 @@ fn exactly_once(proof: Result<ProofResult>) -> Finding {
         Ok(verdict) => {
             let n_seen = usize::try_from(verdict.n_fenced).unwrap_or(usize::MAX);
             let looked_at = format!(
-                "{} transactions, {} row changes, {} fenced transactions on {} appliers, {} takeovers",
-                verdict.n_transactions, verdict.n_changes, verdict.n_fenced, verdict.n_appliers, verdict.n_takeovers
+                "{} transactions, {} row changes, {} fenced transactions on {} appliers, {} takeovers, {} copied rows, \
+                 {} later rounds, {} table copies",
+                verdict.n_transactions,
+                verdict.n_changes,
+                verdict.n_fenced,
+                verdict.n_appliers,
+                verdict.n_takeovers,
+                verdict.n_copied,
+                verdict.n_later_rounds,
+                verdict.n_table_copies
             );
             Finding::new(NAME, n_seen, looked_at, verdict.violations)
         }

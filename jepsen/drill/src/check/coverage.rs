@@ -74,6 +74,17 @@ pub fn check_shards(n_alters: usize, proof: &ProofResult) -> Finding {
     Finding::new("coverage: shards are altered and catch up", n_seen, looked_at, Vec::new())
 }
 
+/// Checks that the faults met a first copy of several rounds, and a `table copy`.
+pub fn check_copies(n_rounds: usize, n_table_copies: usize) -> Finding {
+    let looked_at = format!("a first copy of {n_rounds} rounds, {n_table_copies} table copies");
+    Finding::new(
+        "coverage: copies run during faults",
+        if n_rounds > 1 { n_table_copies } else { 0 },
+        looked_at,
+        Vec::new(),
+    )
+}
+
 /// Checks that the cluster recovered from each fault.
 pub fn check_recovery(happened: &[Happened]) -> Finding {
     let violations = happened
@@ -112,6 +123,11 @@ mod tests {
         assert!(check_shards(4, &all).passed());
         assert!(!check_shards(4, &ProofResult { n_merged_ddls: 0, ..all.clone() }).passed());
         assert!(!check_shards(4, &ProofResult { n_caught_up: 0, ..all }).passed());
+    }
+
+    #[test]
+    fn one_round_or_no_table_copy_is_no_pass() {
+        assert_eq!([(2, 1), (1, 1), (2, 0)].map(|(a, b)| check_copies(a, b).passed()), [true, false, false]);
     }
 
     #[test]
