@@ -70,14 +70,17 @@ async fn the_first_round_exceeds_only_the_default_budget_and_only_with_headroom(
     records.store().await?.request_round().await?;
     until("the budget is lifted", 100).await?;
 
-    let mut gate = pair.source.session().await?;
-    gate.query_drop("DO GET_LOCK('gate', 0)").await?;
-    let load = futures::future::try_join_all((0..10).map(|_| pair.on_source(&["DO GET_LOCK('gate', 600)"])));
-    tokio::try_join!(load, async {
-        until("the load restores the budget", 10).await?;
-        Ok(gate.disconnect().await?)
-    })?;
-    until("the budget is lifted again", 100).await?;
+    // Many threads of DM's own account, and then a single one of an application.
+    for (n_clients, first) in [(10, "DO 0"), (1, "USE app")] {
+        let (mut gate, script) = (pair.source.session().await?, [first, "DO GET_LOCK('gate', 600)"]);
+        gate.query_drop("DO GET_LOCK('gate', 600)").await?;
+        let load = futures::future::try_join_all((0..n_clients).map(|_| pair.on_source(&script)));
+        tokio::try_join!(load, async {
+            until("the load restores the budget", 10).await?;
+            Ok(gate.disconnect().await?)
+        })?;
+        until("the budget is lifted again", 100).await?;
+    }
     records.store().await?.set(Setting::Budget(Budget::default())).await?;
     ensure!(until("the operator's budget holds", 10).await?.is_first_round());
     lock.disconnect().await?;

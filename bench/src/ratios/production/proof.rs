@@ -163,6 +163,7 @@ async fn p99(servers: &Servers, n_clients: usize) -> Result<Duration> {
     let end = Instant::now() + WINDOW;
     let client = async |_| {
         let (mut conn, mut times) = (servers.source.session().await?, Vec::new());
+        conn.query_drop(format!("USE {SCHEMA}")).await?;
         while Instant::now() < end {
             let (began, id) = (Instant::now(), rand::random_range(1..servers.size.n_table_rows));
             conn.query_drop(format!(

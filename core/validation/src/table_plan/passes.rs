@@ -79,7 +79,13 @@ impl TablePlan {
     fn can_cut_by(&self, field_idx: usize) -> bool {
         self.sources.iter().chain([&self.target]).all(|reader| {
             let field = &reader.fields[field_idx];
-            has_ranges(reader.data_type(field)) && reader.side.column(&field.name).is_none_or(|column| !column.nullable)
+            // MariaDB's ranges of a CHAR column miss rows if its collation is NO PAD.
+            let collation = field.column_idx.and_then(|at| reader.side.table_def.column_collation(at));
+            let has_gaps = matches!(reader.data_type(field), DataType::Char { .. })
+                && collation.is_some_and(|it| it.contains("nopad"));
+            !has_gaps
+                && has_ranges(reader.data_type(field))
+                && reader.side.column(&field.name).is_none_or(|column| !column.nullable)
         })
     }
 
