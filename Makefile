@@ -222,7 +222,7 @@ package: $(if $(PROGRAMS),,release)
 	@deploy/debian/build.sh $(PACKAGED) $(CACHE)/packages
 
 # The steps of a release, which .github/workflows/ci.yml runs for a tag. docs/releasing.md.
-.PHONY: actionlint release-notes dist image publish
+.PHONY: actionlint release-notes dist-programs dist dist-test image publish
 DIST ?= target/dist
 actionlint:
 	@.ci/actionlint
@@ -230,8 +230,20 @@ actionlint:
 release-notes:
 	@deploy/release/notes.sh "$$TAG"
 
-dist: $(if $(PROGRAMS),,release)
-	@deploy/release/dist.sh $(PACKAGED) $(DIST)
+# Programs for glibc 2.28. Needs micromamba or conda.
+ARCHS ?= amd64 arm64
+dist-programs:
+	@.ci/setup dist
+	@deploy/release/build.sh $(CACHE)/release/programs $(ARCHS)
+
+RELEASED = $(or $(PROGRAMS),$(ARCHS:%=$(CACHE)/release/programs/%))
+dist: $(if $(PROGRAMS),,dist-programs)
+	@deploy/release/dist.sh $(DIST) $(RELEASED)
+
+# Those programs migrate a table on glibc 2.28, the ones for ARM64 under qemu-user.
+dist-test: $(if $(PROGRAMS),,dist-programs)
+	@tests/deploy/abi.sh
+	@for programs in $(RELEASED); do tests/deploy/oldest-glibc.sh $$programs || exit; done
 
 image:
 	@deploy/release/image.sh $(DIST)

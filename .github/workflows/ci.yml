@@ -39,16 +39,22 @@ jobs:
   dist:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
-    # The programs need a C library as new as the one that they were built with.
-    container: rust:1-bookworm
+    timeout-minutes: 240
+    container:
+      # dist-test creates namespaces.
+      image: rust:1-bookworm
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: make release-notes TAG="$GITHUB_REF_NAME"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make dist
+      - run: make dist-test
       - uses: actions/upload-artifact@v4
         with:
           name: dist

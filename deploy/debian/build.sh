@@ -6,7 +6,9 @@ umask 022
 command -v dpkg-shlibdeps >/dev/null || { echo "dpkg-shlibdeps is missing: apt-get install dpkg-dev" >&2; exit 1; }
 mkdir -p "$2"
 programs=$(realpath "$1") out=$(realpath "$2") deploy=$(realpath "$(dirname "$0")/..")
-version=$("$programs/dmctl" -V | sed -n 's/^Release Version: v//p')-${REVISION:-1}
+. "$deploy/release/platform.sh"
+arch=$(arch_of "$programs/dmctl")
+version=$(run "$programs/dmctl" -V | sed -n 's/^Release Version: v//p')-${REVISION:-1}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
@@ -36,7 +38,10 @@ pack() { # name, description, further dependencies
   install -D -m 644 "$deploy/../LICENSE" "$name/usr/share/doc/$name/copyright"
   mkdir -p "$name/DEBIAN"
   [ ! -d "$name/etc" ] || find "$name/etc" -type f -printf '/etc/%P\n' | sort >"$name/DEBIAN/conffiles"
-  if [[ $(ldd "$programs/$name") == *librocksdb* ]]; then
+  if "$deploy/release/check-abi.sh" "$programs/$name" 2>/dev/null; then
+    # dpkg-shlibdeps knows only this machine's architecture and libraries.
+    libraries="libc6 (>= $GLIBC), libgcc-s1 | libgcc1"
+  elif [[ $(ldd "$programs/$name") == *librocksdb* ]]; then
     echo "warning: $name needs the RocksDB in this machine's cache, so its package is only good for tests" >&2
     libraries=libc6
   else
@@ -45,7 +50,7 @@ pack() { # name, description, further dependencies
   cat >"$name/DEBIAN/control" <<END
 Package: $name
 Version: $version
-Architecture: $(dpkg --print-architecture)
+Architecture: $arch
 Maintainer: ${MAINTAINER:-DM maintainers <root@localhost>}
 Section: database
 Priority: optional
@@ -75,9 +80,9 @@ pack dm-proxy "proxy that moves open connections at a DM cutover" passwd
 
 share=dmctl/usr/share
 mkdir -p $share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-"$programs/dmctl" man $share/man/man1 >/dev/null
+run "$programs/dmctl" man $share/man/man1 >/dev/null
 gzip -9n $share/man/man1/*
-"$programs/dmctl" completion bash >$share/bash-completion/completions/dmctl
-"$programs/dmctl" completion zsh >$share/zsh/vendor-completions/_dmctl
-"$programs/dmctl" completion fish >$share/fish/vendor_completions.d/dmctl.fish
+run "$programs/dmctl" completion bash >$share/bash-completion/completions/dmctl
+run "$programs/dmctl" completion zsh >$share/zsh/vendor-completions/_dmctl
+run "$programs/dmctl" completion fish >$share/fish/vendor_completions.d/dmctl.fish
 pack dmctl "command line client of a DM cluster"

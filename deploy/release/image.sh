@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 mkdir -p "$stage/src/target/release"
-tar -C "$stage/src/target/release" -xf "$dist"/dm-*.tar.gz --strip-components=2 --wildcards '*/bin/*'
+tar -C "$stage/src/target/release" -xf "$dist"/dm-[0-9]*-linux-"$(dpkg --print-architecture)".tar.gz --strip-components=2 --wildcards '*/bin/*'
 
 # A named context replaces the Dockerfile's stage of that name.
 docker build --build-context build="$stage" --file deploy/docker/Dockerfile --tag dm:release .
