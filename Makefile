@@ -121,7 +121,7 @@ applications: setup
 		$(ONLY) $(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
 
 # A rolling upgrade to the working tree under writes. FROM is a git revision, or a folder with dm-master, dm-worker and dmctl.
-# TIDB_SERVER adds a run into TiDB. docs/operations/upgrade.md.
+# TIDB_SERVER adds a run into TiDB. docs/reference/cluster.md.
 .PHONY: upgrade-test freeze-formats
 upgrade-test: setup
 	@tests/releases/upgrade.sh '$(or $(FROM),$(error set FROM to a git revision or a folder of programs))'

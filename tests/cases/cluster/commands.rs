@@ -408,6 +408,7 @@ async fn updates_while_tasks_run() -> Result<()> {
 async fn exactly_the_grants_of_the_page() -> Result<()> {
     let bench = &start().await?;
     let page = include_str!("../../../docs/operations/grants.md");
+    let (page, _) = page.split_once("## TiDB").context("the grants for other servers")?;
     let (source, target) = page.split_once("## Target").context("two halves")?;
     let mysql = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
     for (half, server) in [(source, &bench.source), (target, &bench.target), (target, &mysql)] {

@@ -7,6 +7,7 @@ pub mod book;
 pub mod codes;
 pub mod commands;
 pub mod keys;
+pub mod menu;
 pub mod metrics;
 pub mod tutorial;
 

@@ -3,6 +3,7 @@
 //! Every `sh` block must succeed. An HTML comment on the line before a block changes how it runs:
 //!
 //! - `<!-- test: terminal -->`: in the background, as in the reader's second terminal;
+//! - `<!-- test: fails -->`: once, and it must fail;
 //! - `<!-- test: until TEXT -->`: repeatedly, until it prints `TEXT`;
 //! - `<!-- test: output -->`: repeatedly, until it prints exactly the next code block.
 //!
@@ -11,6 +12,7 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, bail, ensure};
+use regex::Regex;
 
 /// Runs `page` in the empty directory `home`, with `programs` on the PATH, and returns the transcript.
 /// No process survives the call.
@@ -33,6 +35,20 @@ pub fn run(page: &Path, programs: &Path, home: &Path) -> Result<String> {
     Ok(transcript)
 }
 
+/// The lines of the `text` blocks in `page` that `transcript` lacks.
+/// Numbers, durations and spacing may differ, and `…` stands for any text within a line.
+pub fn unprinted<'a>(page: &'a str, transcript: &str) -> Vec<&'a str> {
+    let number = Regex::new(r"\b\d+([.,]\d+)*( ?m?s\b)?").expect("invariant: it is constant");
+    let normal = |line: &str| number.replace_all(line, "0").split_whitespace().collect::<String>();
+    let printed: Vec<String> = transcript.lines().map(normal).collect();
+    let is_printed = |shown: &str| {
+        let shown = normal(shown);
+        printed.iter().any(|line| shown.split('…').all(|part| line.contains(part)))
+    };
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("text\n"));
+    blocks.flat_map(str::lines).filter(|line| !is_printed(line)).collect()
+}
+
 fn script(page: &str) -> Result<String> {
     let parts: Vec<&str> = page.split("```").collect();
     let mut steps = Vec::new();
@@ -42,7 +58,7 @@ fn script(page: &str) -> Result<String> {
             match directive.split_once(' ').unwrap_or((directive, "")) {
                 ("ctrl-c", "") => steps.push("interrupt".to_owned()),
                 ("run", command) => steps.push(format!("once {}", quote(command))),
-                ("terminal", "") => runner = "terminal".to_owned(),
+                (name @ ("terminal" | "fails"), "") => runner = name.to_owned(),
                 ("until", text) => runner = format!("poll contains {}", quote(text)),
                 ("output", "") => {
                     let expected = parts.get(idx + 3).and_then(|block| block.strip_prefix("text\n"));
@@ -61,4 +77,15 @@ fn script(page: &str) -> Result<String> {
 
 fn quote(text: &str) -> String {
     format!("'{}'", text.trim_end().replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shown_output_may_differ_only_in_numbers_and_omissions() {
+        let page = "```text\nPaused for 80 ms … db2\nReady\n```";
+        assert_eq!(unprinted(page, "Paused  for 1.2 s, now on db2\nNot ready"), ["Ready"]);
+    }
 }

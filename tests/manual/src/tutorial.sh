@@ -8,6 +8,13 @@ once() {
   eval "$1"
 }
 
+fails() {
+  if once "$1"; then
+    echo "expected a failure"
+    exit 1
+  fi
+}
+
 # Job control gives the command its own process group and leaves SIGINT enabled, as in a terminal.
 terminal() {
   echo "\$ $1"

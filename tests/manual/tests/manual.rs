@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_manual::{book, codes, commands, keys, metrics, tutorial};
+use dm_manual::{book, codes, commands, keys, menu, metrics, tutorial};
 use dm_tidy::tree::{self, Source};
 use tempfile::TempDir;
 
@@ -89,6 +89,25 @@ fn book_lists_every_page() -> Result<()> {
     let missing: Vec<_> =
         pages.filter(|page| page != "SUMMARY.md" && !summary.contains(&format!("({page})"))).collect();
     ensure!(missing.is_empty(), "add {missing:?} to docs/SUMMARY.md");
+    Ok(())
+}
+
+#[test]
+fn book_keeps_the_limits_of_the_how_to_section() -> Result<()> {
+    let summary = fs::read_to_string(root().join("docs/SUMMARY.md"))?;
+    let found = menu::violations(&summary, &tree::files(&root().join("docs"), &["md"])?);
+    ensure!(found.is_empty(), "\n{}", found.join("\n"));
+    Ok(())
+}
+
+#[test]
+fn tutorial_for_production_prints_what_the_guide_shows() -> Result<()> {
+    let (guide, home) = (root().join("docs/operations/migrate.md"), tempfile::tempdir()?);
+    let transcript = tutorial::run(&guide, &programs()?, home.path())?;
+    println!("{transcript}");
+    let page = fs::read_to_string(guide)?;
+    let missing = tutorial::unprinted(&page, &transcript);
+    ensure!(missing.is_empty(), "no command has printed:\n{}", missing.join("\n"));
     Ok(())
 }
 
