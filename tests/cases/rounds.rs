@@ -15,6 +15,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 const N_ROWS: u32 = 3000;
 const SHORT: &str = "max-view-age: 300ms";
+const LOCK_WAITS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
 const MERGE: &str = "shard-mode: optimistic\n\
                      routes: {r: {schema-pattern: app, table-pattern: 's_*', target-schema: app, target-table: s}}";
 
@@ -294,4 +295,63 @@ async fn a_growing_history_list_ends_the_round() -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_stalled_target_does_not_keep_the_view_open() -> Result<()> {
+    let mut pair =
+        servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
+    let run = start(&mut pair, 40, "max-view-age: 2s", "").await?;
+    next_round(&pair, &run).await?;
+    let mut locker = pair.target.session().await?;
+    locker.query_drop("LOCK TABLES app.t READ").await?;
+    until(&pair, &run, LOCK_WAITS).await?;
+    // The server refreshes this list only after 0.1 s without a read.
+    let views = "SELECT COUNT(*) + SLEEP(0.2) > 0 FROM information_schema.innodb_trx";
+    wait::until("no view", LIMIT, || async { Ok((pair.source.number(views).await? == 0).then_some(())) }).await?;
+    pair.on_source(&["UPDATE app.t SET v = id"]).await?;
+    locker.disconnect().await?;
+    next_round(&pair, &run).await?;
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, "").await?;
+    pair.settle_same(&run, &["app"]).await
+}
+
+#[tokio::test]
+async fn a_throttled_copy_does_not_list_many_tables_for_each_page() -> Result<()> {
+    let mut pair =
+        servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
+    pair.source
+        .execute_as_root(&[
+            "FOR n IN 0..300 DO EXECUTE IMMEDIATE CONCAT('CREATE TABLE mysql.other', n, ' (id INT)'); END FOR",
+            "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON",
+        ])
+        .await?;
+    let run = start(&mut pair, 10, "threads: 1", "").await?;
+    // Each page has one row.
+    until(&pair, &run, "SELECT COUNT(*) >= 20 FROM app.t").await?;
+    let lists = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT name, table_id %innodb_sys_tables'";
+    let n_lists = pair.source.number(lists).await?;
+    ensure!((1..20).contains(&n_lists), "{n_lists}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> Result<()> {
+    let keyed = "id INT PRIMARY KEY, v INT, KEY (v)";
+    let tables = [("a", keyed, "n, 0"), ("keyless", "v INT, KEY (v)", "n"), ("z", keyed, "n, 0")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    let run = start(&mut pair, 10, "threads: 1", "").await?;
+    next_round(&pair, &run).await?;
+    run.drain().await?;
+    // These block the build of `a`, and the rows of the other tables.
+    let (mut others, mut keyless) = (pair.target.session().await?, pair.target.session().await?);
+    others.query_drop("BEGIN; SELECT 1 FROM app.a LIMIT 1; SELECT 1 FROM app.z FOR UPDATE").await?;
+    keyless.query_drop("BEGIN; SELECT 1 FROM app.keyless FOR UPDATE").await?;
+    let run = start(&mut pair, 0, "threads: 2", "").await?;
+    until(&pair, &run, LOCK_WAITS).await?;
+    keyless.disconnect().await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM information_schema.statistics WHERE table_name = 'keyless'").await?;
+    others.disconnect().await?;
+    pair.settle_same(&run, &["app"]).await
 }

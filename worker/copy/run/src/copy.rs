@@ -52,7 +52,7 @@ use self::{jobs::Next, small_chunks::SmallChunks};
 use crate::{
     error::Error,
     identity,
-    identity::TableIdentity,
+    identity::{IdCheck, TableIdentity},
     pages::{AfterRow, Pages},
     source::{MAX_KEY_BYTES, values},
 };
@@ -70,9 +70,6 @@ const KEYLESS_GRACE: Duration = Duration::from_secs(8);
 const QUEUE: usize = 2;
 /// How often a pair checks whether the prerequisites of the next table are finished.
 const PREREQUISITE_POLL: Duration = Duration::from_millis(20);
-/// Tables that were created in the same second can swap names without a change of `create_time`. Their InnoDB ids show
-/// that, but are too slow to read for each of many small tables.
-const MAX_TABLES_CHECKED_BY_ID: usize = 20;
 
 /// How one table's rows are written.
 #[derive(Debug)]
@@ -102,6 +99,7 @@ pub(super) struct CopyRound {
     pub(super) n_shrinks: u32,
     pub(super) scans: SharedScans,
     pub(super) jobs: Jobs,
+    pub(super) id_check: IdCheck,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
@@ -173,15 +171,19 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Copies chunks until there is none left, or until something ends it.
-pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
-    let mut small = SmallChunks::new(&round);
+pub(super) async fn pair(round: Arc<CopyRound>, reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
+    let (mut small, mut reader) = (SmallChunks::new(&round), Some(reader));
     let end = loop {
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
-        let (job, table) = match round.jobs.next(&round) {
+        let next = if reader.is_some() { round.jobs.next(&round) } else { Next::End };
+        let (job, table) = match next {
             Next::Job(job, table) => (*job, table),
-            Next::End => break small.finish(&mut writer).await,
+            Next::End => {
+                reader = None;
+                break small.finish(&mut writer).await;
+            }
             // This pair may hold the last chunks of the awaited table.
             Next::Wait => match small.finish(&mut writer).await {
                 PairEnd::Done => {
@@ -202,17 +204,28 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
     (writer, end)
 }
 
-/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk.
+/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk. Closes
+/// `reader` when the round expires, so that a stalled target does not keep the source's view open.
 async fn chunk_pair<'a>(
     round: &CopyRound,
     table: &'a TableCopy,
     job: ChunkJob,
-    reader: &mut Conn,
+    reader: &mut Option<Conn>,
     writer: &mut Writer,
     small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
     let (name, (tx, rx), to_read) = (table.copy.mapping().source(), mpsc::channel(QUEUE), job.clone());
-    let read = pin!(round.scans.read(name, tx, |tx| read_chunk(round, table, &to_read, reader, tx)));
+    let read = pin!(async move {
+        let Some(conn) = reader else { return ReadEnd::Expired };
+        let end = round.scans.read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, conn, tx)).await;
+        if table.one_view.is_none() && matches!(end, ReadEnd::Complete | ReadEnd::Expired) {
+            tokio::select! {
+                () = tx.closed() => {}
+                () = round.jobs.expired() => *reader = None,
+            }
+        }
+        end
+    });
     transfer(round, name, read, pin!(small.write(job, &table.copy, writer, rx))).await
 }
 
@@ -258,8 +271,9 @@ async fn read_chunk(
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
     let mut pages = Pages::new(&table.copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    let mut tx = BatchSender { tx, can_resume: false };
     while let Some(sql) = pages.next_select().await {
-        let page = read_page(round, table, (&job.row, sql), &mut pages, reader, &tx);
+        let page = read_page(round, table, (&job.row, sql), &mut pages, reader, &mut tx);
         let read = round.cell.copy_activity().converting(Box::pin(page)).await;
         if let Err(end) = read {
             // A SELECT that has failed keeps its metadata lock.
@@ -281,13 +295,13 @@ async fn read_page(
     (chunk, sql): (&ChunkRow, Vec<u8>),
     pages: &mut Pages<'_>,
     reader: &mut Conn,
-    tx: &mpsc::Sender<ChunkBatch>,
+    tx: &mut BatchSender,
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
     let now = identity::created(reader, &chunk.table).await.map_err(ReadEnd::of)?;
-    let checks_id = round.tables.len() <= MAX_TABLES_CHECKED_BY_ID;
+    let (ids, checks_id_first) = (&round.id_check, round.id_check.is_cheap());
     if !now.is_some_and(|now| now.may_be(&table.identity))
-        || (checks_id && !identity::has_number(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)?)
+        || (checks_id_first && !ids.matches(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)?)
     {
         return Err(ReadEnd::Changed);
     }
@@ -309,17 +323,41 @@ async fn read_page(
             if next == AfterRow::EndPage && !is_expired {
                 break batch;
             }
-            tx.send(batch).await.map_err(|_| ReadEnd::NotDesired)?;
+            tx.send(batch, &round.jobs).await?;
             if is_expired {
                 return Err(ReadEnd::Expired);
             }
         }
     };
     answer.drop_result().await.map_err(ReadEnd::of)?;
+    // A swapped table must stay unfinished: replication then restarts it at the RENAME.
+    let checks_id = last.is_last && !checks_id_first;
+    if checks_id && !ids.matches(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)? {
+        return Err(ReadEnd::Changed);
+    }
     // A proxy or a watchdog may have closed the connection while the last rows were in socket buffers. They are valid.
     let released = read_view::release(reader).await.map_err(ReadEnd::of);
-    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)?;
+    tx.send(last, &round.jobs).await?;
     released
+}
+
+/// The reader's end of a chunk's queue.
+struct BatchSender {
+    tx: mpsc::Sender<ChunkBatch>,
+    /// The next round could continue after the last batch that was sent.
+    can_resume: bool,
+}
+
+impl BatchSender {
+    /// Leaves the batch to the next round if this one expires while the queue is full.
+    async fn send(&mut self, batch: ChunkBatch, jobs: &Jobs) -> Result<(), ReadEnd> {
+        let can_resume = std::mem::replace(&mut self.can_resume, batch.last_key.is_some());
+        tokio::select! {
+            biased;
+            sent = self.tx.send(batch) => sent.map_err(|_| ReadEnd::NotDesired),
+            () = jobs.expired(), if can_resume => Err(ReadEnd::Expired),
+        }
+    }
 }
 
 impl ReadEnd {

@@ -4,7 +4,10 @@
 //! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
 //! the id, which needs the PROCESS privilege.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use dm_copy_plan::revision::SameTable;
 use dm_model::TableName;
@@ -70,14 +73,42 @@ pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option
     Ok(created.map(|created| TableIdentity { created, number: None }))
 }
 
-/// Whether the table still has this identity's InnoDB id. The server reads the ids of all tables for that.
-pub(super) async fn has_number(
-    conn: &mut Conn,
-    table: &TableName,
-    identity: &TableIdentity,
-) -> Result<bool, mysql_async::Error> {
-    let Some((name, number)) = innodb_name(table).zip(identity.number) else { return Ok(true) };
-    Ok(numbers(conn).await?.get(&name).is_none_or(|now| *now == number))
+/// Compares InnoDB ids during a round, because tables that were created in the same second can swap names without a
+/// change of `create_time`. For each comparison, the server reads the ids of all its tables.
+#[derive(Debug)]
+pub(super) struct IdCheck {
+    is_enabled: bool,
+    n_server_tables: AtomicUsize,
+}
+
+impl IdCheck {
+    /// The comparison is too slow for each of many small tables.
+    const MAX_ROUND_TABLES: usize = 20;
+    const MAX_CHEAP_SERVER_TABLES: usize = 300;
+
+    pub(super) fn new(n_round_tables: usize) -> Self {
+        Self { is_enabled: n_round_tables <= Self::MAX_ROUND_TABLES, n_server_tables: AtomicUsize::new(0) }
+    }
+
+    /// Whether it may run before each SELECT. A throttled copy sends ten per second.
+    pub(super) fn is_cheap(&self) -> bool {
+        self.n_server_tables.load(Ordering::Relaxed) <= Self::MAX_CHEAP_SERVER_TABLES
+    }
+
+    /// False if the table is found to have another id than `identity`.
+    pub(super) async fn matches(
+        &self,
+        conn: &mut Conn,
+        table: &TableName,
+        identity: &TableIdentity,
+    ) -> Result<bool, mysql_async::Error> {
+        let Some((name, number)) = innodb_name(table).zip(identity.number).filter(|_| self.is_enabled) else {
+            return Ok(true);
+        };
+        let numbers = numbers(conn).await?;
+        self.n_server_tables.store(numbers.len(), Ordering::Relaxed);
+        Ok(numbers.get(&name).is_none_or(|now| *now == number))
+    }
 }
 
 async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, mysql_async::Error> {

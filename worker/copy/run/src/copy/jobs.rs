@@ -1,15 +1,10 @@
 //! Hands the chunks of a round to its pairs of connections, until the round expires.
 
-use std::{
-    collections::VecDeque,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::VecDeque, sync::Mutex};
 
 use dm_copy_plan::ledger::ChunkJob;
 use dm_model::TableName;
+use tokio_util::sync::CancellationToken;
 
 use super::{CopyRound, TableCopy, locked};
 
@@ -17,7 +12,7 @@ use super::{CopyRound, TableCopy, locked};
 pub(crate) struct Jobs {
     /// The chunks in [copy order](dm_copy_plan::order), and the table of the one that was taken last.
     queue: Mutex<(VecDeque<ChunkJob>, Option<TableName>)>,
-    is_expired: AtomicBool,
+    expiry: CancellationToken,
 }
 
 pub(super) enum Next<'a> {
@@ -29,16 +24,20 @@ pub(super) enum Next<'a> {
 
 impl Jobs {
     pub(crate) fn new(jobs: VecDeque<ChunkJob>) -> Self {
-        Self { queue: Mutex::new((jobs, None)), is_expired: AtomicBool::new(false) }
+        Self { queue: Mutex::new((jobs, None)), expiry: CancellationToken::new() }
     }
 
     /// Ends the round after at least one batch. Tables that need one view are finished first if they are begun.
     pub(crate) fn expire(&self) {
-        self.is_expired.store(true, Ordering::Relaxed);
+        self.expiry.cancel();
     }
 
     pub(super) fn is_expired(&self) -> bool {
-        self.is_expired.load(Ordering::Relaxed)
+        self.expiry.is_cancelled()
+    }
+
+    pub(super) async fn expired(&self) {
+        self.expiry.cancelled().await;
     }
 
     pub(super) fn next<'a>(&self, round: &'a CopyRound) -> Next<'a> {

@@ -67,6 +67,11 @@ impl PendingTable {
     fn is_open(&self) -> bool {
         matches!(self.state, BuildState::Waiting | BuildState::Building(_))
     }
+
+    /// Whether it must be built without concurrent writes.
+    fn is_exclusive(&self) -> bool {
+        self.is_open() && (self.has_overflowed || !self.complete.has_row_key())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,8 +124,7 @@ impl PendingIndexes {
 
     /// Whether a table that is due must be built without concurrent writes.
     pub(super) fn has_exclusive(&self, is_loaded: impl Fn(&TableName) -> bool) -> bool {
-        let is_exclusive = |it: &&PendingTable| it.is_open() && (it.has_overflowed || !it.complete.has_row_key());
-        locked(&self.tables).values().filter(is_exclusive).any(|it| it.shards.iter().all(&is_loaded))
+        locked(&self.tables).values().any(|it| it.is_exclusive() && it.shards.iter().all(&is_loaded))
     }
 
     /// Reads what earlier owners have left. `intents` are those that the takeover found.
@@ -186,11 +190,14 @@ impl PendingIndexes {
         Ok(())
     }
 
-    /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build).
-    pub(super) fn take(&self, is_loaded: impl Fn(&TableName) -> bool) -> Option<TableName> {
+    /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build). Unless `takes_any`,
+    /// only one for which replication waits.
+    pub(super) fn take(&self, takes_any: bool, is_loaded: impl Fn(&TableName) -> bool) -> Option<TableName> {
         let mut tables = locked(&self.tables);
-        let (table, pending) =
-            tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && it.shards.iter().all(&is_loaded))?;
+        let is_due = |it: &PendingTable| {
+            (takes_any || it.shards.is_empty() || it.is_exclusive()) && it.shards.iter().all(&is_loaded)
+        };
+        let (table, pending) = tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && is_due(it))?;
         pending.state = BuildState::Building(IndexBuild::default());
         Some(table.clone())
     }
