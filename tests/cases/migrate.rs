@@ -20,3 +20,5 @@ mod proxy;
 mod read_replica;
 #[path = "migrate/refusals.rs"]
 mod refusals;
+#[path = "migrate/shard_column.rs"]
+mod shard_column;

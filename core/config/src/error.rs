@@ -175,7 +175,7 @@ errors! {
     20069 Config Medium ImportIntoDir { dir: String } "`import-mode: import-into` needs a `dir` on shared storage, not `{dir}`",
         "Please set `dir` to an `s3://` address.";
     20070 Config Medium ForeignKeys { key: &'static str } "`{key}` cannot be used while the target's session has `foreign_key_checks` on",
-        "Please switch `compact` and `multiple-rows` off, or remove `foreign_key_checks` from `target-database.session`.";
+        "Please remove that key, or remove `foreign_key_checks` from `target-database.session`.";
     38011 DmMaster Medium MasterUnknown { keys: String } "the master's configuration has unknown keys: {keys}",
         "Please check the master's configuration file.";
     38013 DmMaster Medium MasterToml { #[source] source: Box<toml::de::Error> } "the master's configuration file is not valid",

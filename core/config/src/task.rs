@@ -178,6 +178,7 @@ impl TaskConfig {
         let target_db = if mode.has_target() { resolve()? } else { DbConfig::default() };
         let instances = instance::check(&mut raw, mode, &mut warnings)?;
         check::import_modes(&instances, mode, shard_mode)?;
+        check::shard_columns(&instances)?;
         check::foreign_keys(&instances, &target_db)?;
         let task = Self {
             name,

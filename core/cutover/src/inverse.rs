@@ -122,7 +122,11 @@ impl Mapping {
         for rule in &task.routes {
             for database in routed_databases(task, rule, source)?.into_iter().filter(|it| list.allows_schema(it)) {
                 let target = || quote_identifier(&rule.target_schema);
-                if rule.extract_table.is_some() || rule.extract_schema.is_some() || rule.extract_source.is_some() {
+                if rule.extract_table.is_some()
+                    || rule.extract_schema.is_some()
+                    || rule.extract_source.is_some()
+                    || rule.shard_column.is_some()
+                {
                     return Err(NotInvertible::Extracted { target: target() });
                 }
                 let is_redundant =

@@ -48,6 +48,8 @@ pub struct Draft {
     pub accepted: BTreeSet<String>,
     /// Further merge rules, one on each line.
     pub rules: String,
+    /// The column that adds the shard's name to the keys of merged tables.
+    pub shard_column: Option<String>,
     /// Empty if the databases keep their names.
     pub target_database: String,
     /// Empty for the default.
@@ -92,7 +94,15 @@ impl Draft {
         let sources = self.sources.iter().enumerate().map(|(idx, login)| login.url(idx, ""));
         let urls = sources.chain([self.target.url(self.sources.len(), &self.target_database)]).collect();
         let (tables, exclude) = self.patterns(&accepted);
-        Request { urls, name, tables, exclude, merge, copy_only: self.copy_only }
+        Request {
+            urls,
+            name,
+            tables,
+            exclude,
+            merge,
+            shard_column: self.shard_column.clone(),
+            copy_only: self.copy_only,
+        }
     }
 
     /// The migration of exactly the selected tables, with the passwords.

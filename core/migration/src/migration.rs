@@ -11,7 +11,7 @@ use dm_model::{SourceId, TableName, error::Report};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList},
-    route::{self, Router},
+    route::{self, Router, ShardColumn},
 };
 
 use crate::{
@@ -36,6 +36,8 @@ pub struct Request {
     pub exclude: Vec<String>,
     /// Rules of the form `pattern=database.table`.
     pub merge: Vec<String>,
+    /// The `shard-column` of the merged tables.
+    pub shard_column: Option<String>,
     pub copy_only: bool,
 }
 
@@ -83,7 +85,9 @@ impl Migration {
         }
         let globs = |texts: &[String]| texts.iter().map(|text| TableGlob::parse(text)).collect::<Result<_, _>>();
         let merges = request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
-        let selection = Selection { tables: globs(&request.tables)?, exclude: globs(&request.exclude)?, merges };
+        let shard_column = shard_column(request)?;
+        let selection =
+            Selection { tables: globs(&request.tables)?, exclude: globs(&request.exclude)?, merges, shard_column };
         let merged = selection.merges.first().map(|merge| &merge.database);
         let database = target.database.as_ref().or(merged).or(urls.iter().find_map(|url| url.database.as_ref()));
         let name = safe_name(request.name.as_ref().or(database).map_or("", String::as_str));
@@ -243,6 +247,18 @@ impl Source {
     }
 }
 
+fn shard_column(request: &Request) -> Result<Option<String>, Report> {
+    match &request.shard_column {
+        Some(_) if request.merge.is_empty() => Err(refusal(BAD_OPTION, "a shard column needs a merge rule")
+            .with_workaround("Add a rule such as 'shop_*.*=shop.*', or leave the shard column out.")),
+        Some(name) if !ShardColumn::is_name(name) => {
+            Err(refusal(BAD_OPTION, "the name of the shard column must be 1 to 64 letters, digits and underscores")
+                .with_workaround("Name it `shard`, for example."))
+        }
+        name => Ok(name.clone()),
+    }
+}
+
 fn bad_rule(error: dm_rules::Error) -> Report {
     refusal(BAD_OPTION, error.to_string())
 }
@@ -276,6 +292,7 @@ fn arguments(urls: &[DatabaseUrl], request: &Request) -> String {
     for (flag, values) in [("tables", &request.tables), ("exclude", &request.exclude), ("merge", &request.merge)] {
         words.extend(values.iter().map(|value| format!("--{flag} {}", value.trim())).collect::<BTreeSet<_>>());
     }
+    words.extend(request.shard_column.iter().map(|name| format!("--shard-column {name}")));
     words.extend(request.copy_only.then(|| "--copy-only".to_owned()));
     // It becomes a YAML comment, which a line break would end.
     words.join(" ").escape_debug().to_string()

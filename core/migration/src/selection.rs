@@ -35,6 +35,7 @@ pub(crate) struct Selection {
     pub(crate) tables: Vec<TableGlob>,
     pub(crate) exclude: Vec<TableGlob>,
     pub(crate) merges: Vec<Merge>,
+    pub(crate) shard_column: Option<String>,
 }
 
 impl TableGlob {
@@ -94,15 +95,18 @@ impl Selection {
 
     /// `database` and `target` are the databases of the source's and the target's URL.
     pub(crate) fn routes(&self, database: Option<&str>, target: Option<&str>) -> Vec<route::Rule> {
-        let mut routes: Vec<_> = self.merges.iter().map(Merge::route).collect();
+        let route = |merge: &Merge| route::Rule { shard_column: self.shard_column.clone(), ..merge.route() };
+        let mut routes: Vec<_> = self.merges.iter().map(route).collect();
         let whole = match target {
             Some(target) => Some(database_route(database.unwrap_or(ANY), target)),
             None => self.common_route().filter(|_| self.selects_only_shards(database)),
         };
         if let Some(whole) = whole {
             // Two matching database routes are an error, even if they agree.
-            routes.retain(|route| !route.table_pattern.is_empty() || route.target_schema != whole.target_schema);
-            routes.push(whole);
+            let is_replaced = |it: &route::Rule| it.table_pattern.is_empty() && it.target_schema == whole.target_schema;
+            let shard_column = self.shard_column.clone().filter(|_| routes.iter().any(is_replaced));
+            routes.retain(|route| !is_replaced(route));
+            routes.push(route::Rule { shard_column, ..whole });
         }
         routes
     }

@@ -15,6 +15,7 @@ fn parse(line: &str) -> Result<Migration, Report> {
         match word.split_once('=') {
             Some(("--tables", value)) => request.tables.push(value.into()),
             Some(("--exclude", value)) => request.exclude.push(value.into()),
+            Some(("--shard-column", value)) => request.shard_column = Some(value.into()),
             Some(("--merge", value)) => request.merge.push(value.into()),
             Some(("--name", value)) => request.name = Some(value.into()),
             _ => request.urls.push(format!("mysql://{word}")),
@@ -80,7 +81,15 @@ fn errors_never_quote_a_url() {
         let error = parse(&format!("{url} u@b")).unwrap_err();
         assert!(error.code == 60850 && !error.to_string().contains("secret"), "{error}");
     }
-    for option in ["--merge=a.b", "--merge=a.b=c", "--merge=a.b=c*.d", "--tables=*x", "--name=../x"] {
+    for option in [
+        "--merge=a.b",
+        "--merge=a.b=c",
+        "--merge=a.b=c*.d",
+        "--shard-column=s",
+        "--merge=a.b=c.d --shard-column=`",
+        "--tables=*x",
+        "--name=../x",
+    ] {
         assert_eq!(parse(&format!("u@a u@b {option}")).unwrap_err().code, 60851, "{option}");
     }
 }

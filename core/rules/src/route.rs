@@ -38,6 +38,10 @@ pub struct Rule {
     /// Fills a target column from the source ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_source: Option<ExtractSource>,
+    /// A column for the shard's name. DM adds it to the tables that it creates, and to their primary and unique keys, so
+    /// that shards may use the same IDs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard_column: Option<String>,
 }
 
 /// Fills `target-column` with what the capture groups of `table-regexp` take from the table name.
@@ -70,11 +74,32 @@ pub struct ExtractSource {
     pub target_column: String,
 }
 
+/// A route's `shard-column`. Its value is `source:database` or `source:database.table`. The names are in lower case,
+/// because a server with `lower_case_table_names` spells them in several ways.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardColumn {
+    pub name: String,
+    /// Whether the value includes the table, which it does if the route has a `target-table`.
+    pub names_table: bool,
+}
+
+impl ShardColumn {
+    /// Whether `shard-column` accepts this name: 1 to 64 ASCII letters, digits and underscores.
+    pub fn is_name(text: &str) -> bool {
+        (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    }
+
+    fn value(&self, TableName { schema, table }: &TableName, source: &str) -> String {
+        let shard = if self.names_table { format!("{schema}.{table}") } else { schema.clone() };
+        format!("{source}:{}", shard.to_lowercase())
+    }
+}
+
 /// Where a table goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteTarget {
     pub table: TableName,
-    /// Columns to append to every row with their constant values, in the order table, schema, source.
+    /// Columns to append to every row with their constant values, in the order table, schema, source, shard.
     pub extracted: Vec<(String, String)>,
 }
 
@@ -92,6 +117,7 @@ pub(crate) struct CompiledRoute {
     pub(crate) target_schema: String,
     pub(crate) target_table: Option<String>,
     extractors: Vec<Extractor>,
+    shard_column: Option<ShardColumn>,
 }
 
 #[derive(Debug, Clone)]
@@ -153,7 +179,27 @@ impl Router {
     /// Whether the table's rows get a column that names their source.
     pub fn extracts_source(&self, table: &TableName) -> bool {
         let mut extractors = self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
-        extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source))
+        extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source)) || self.shard_column(table).is_some()
+    }
+
+    /// Whether any route has a `shard-column`.
+    pub fn has_shard_columns(&self) -> bool {
+        self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules).any(|it| it.shard_column.is_some())
+    }
+
+    /// The `shard-column` of a source table's route.
+    pub fn shard_column(&self, table: &TableName) -> Option<&ShardColumn> {
+        self.table_matches(table).into_iter().find_map(|rule| rule.shard_column.as_ref())
+    }
+
+    /// The `shard-column` of the first route that can lead to this target table. Table rules come first.
+    pub fn shard_column_of_target(&self, target: &TableName) -> Option<&ShardColumn> {
+        let by_table = self.table_rules.iter().map(|(pattern, rule)| (pattern.matches(&target.table), rule));
+        let (_, rule) = by_table.chain(self.schema_rules.iter().map(|rule| (true, rule))).find(|(matches, rule)| {
+            rule.target_schema.eq_ignore_ascii_case(&target.schema)
+                && rule.target_table.as_ref().map_or(*matches, |name| name.eq_ignore_ascii_case(&target.table))
+        })?;
+        rule.shard_column.as_ref()
     }
 
     fn table_matches(&self, table: &TableName) -> Vec<&CompiledRoute> {
@@ -215,6 +261,10 @@ impl CompiledRoute {
             target_schema: rule.target_schema.clone(),
             target_table: (!rule.target_table.is_empty()).then(|| rule.target_table.clone()),
             extractors,
+            shard_column: rule
+                .shard_column
+                .clone()
+                .map(|name| ShardColumn { name, names_table: !rule.target_table.is_empty() }),
         })
     }
 
@@ -228,7 +278,8 @@ impl CompiledRoute {
             };
             (extractor.column.clone(), captured(&extractor.regex, text))
         });
-        RouteTarget { table: TableName::new(&self.target_schema, name), extracted: extracted.collect() }
+        let shard = self.shard_column.iter().map(|column| (column.name.clone(), column.value(table, source)));
+        RouteTarget { table: TableName::new(&self.target_schema, name), extracted: extracted.chain(shard).collect() }
     }
 }
 

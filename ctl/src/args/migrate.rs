@@ -44,6 +44,9 @@ pub(crate) struct MigrateArgs {
     /// Merge shards: `PATTERN=database.table`, or `PATTERN=database.*` to keep the table names; may be repeated
     #[arg(long, value_name = "RULE")]
     pub(crate) merge: Vec<String>,
+    /// For shards that use the same IDs: add a column with the shard's name to the merged tables and their unique keys
+    #[arg(long, value_name = "NAME")]
+    pub(crate) shard_column: Option<String>,
     /// Copy the rows from this replica of the source; with `,validate`, validation scans it too; once for each source
     #[arg(long, value_name = "HOST:PORT[,validate]")]
     pub(crate) read_replica: Vec<String>,

@@ -45,8 +45,8 @@ pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandO
 
 /// Returns the last line of the output.
 async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
-    let MigrateArgs { urls, name, tables, exclude, merge, copy_only, .. } = args;
-    let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, copy_only })?;
+    let MigrateArgs { urls, name, tables, exclude, merge, shard_column, copy_only, .. } = args;
+    let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, shard_column, copy_only })?;
     migration.set_read_replicas(&args.read_replica)?;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
     if let Some(directory) = &args.print_config {

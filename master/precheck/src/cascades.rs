@@ -205,6 +205,7 @@ mod tests {
                 name: TableName::new(&name[..1], &name[2..]),
                 create_sql: String::new(),
                 extracted: Vec::new(),
+                shard_column: None,
                 target: Ok(TableName::new("all", &name[2..])),
                 table_def: table_def(if name.ends_with('c') {
                     "p CHAR(3) COLLATE latin1_swedish_ci REFERENCES p (id) ON DELETE CASCADE"

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
-use dm_ddl::table::IndexOn;
+use dm_ddl::table::{IndexOn, Table};
 use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
@@ -38,9 +38,8 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
             let shard = (&table.name, &subtask.id.source);
             if let Some(other) = keys.into_iter().find_map(|key| holders.insert((at, key), shard)) {
                 findings.entry(at).or_insert(Finding::fail(format!(
-                    "{} of {} and {} of {} have rows with the same {column}, and {at} can keep only one of them: \
-                     add an extracted column to the target's keys",
-                    other.0, other.1, shard.0, shard.1
+                    "{} of {} and {} of {} have rows with the same {column}, and {at} can keep only one of them. To keep both, {}",
+                    other.0, other.1, shard.0, shard.1, advice(table, target.tables.contains_key(at))
                 )));
             }
         }
@@ -48,11 +47,30 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
     Ok(findings.into_values().collect())
 }
 
+/// The definition in whose unique keys the shard's rows meet those of the others. `None` if DM will create the target
+/// table with a shard column.
+pub(super) fn shared_keys<'a>(shard: &'a SourceTable, existing: Option<&'a Table>) -> Option<&'a Table> {
+    existing.or(shard.table_def.as_ref().ok().filter(|_| shard.shard_column.is_none()))
+}
+
+/// What lets the target keep rows of several shards with the same key.
+pub(super) fn advice(shard: &SourceTable, target_exists: bool) -> String {
+    const OPTION: &str = "add `--shard-column shard` (wizard: \"Add the shard's name to the keys\"; task file: \
+                          `shard-column: shard` in the route)";
+    match (&shard.shard_column, target_exists) {
+        (Some(column), _) => {
+            format!("add `{column}` to the target table's unique keys, or drop it so that DM creates it")
+        }
+        (None, true) => format!("drop the target table and {OPTION}"),
+        (None, false) => OPTION.to_owned(),
+    }
+}
+
 /// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key there.
 fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
     let (at, table_def) = (table.target.as_ref().ok()?, table.table_def.as_ref().ok()?);
     let column = &table_def.columns.iter().find(|column| column.auto_increment)?.name;
-    let merged = target.tables.get(at).and_then(|table| table.as_ref().ok()).unwrap_or(table_def);
+    let merged = shared_keys(table, target.tables.get(at).and_then(|table| table.as_ref().ok()))?;
     let is_counter = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));
     let is_key = merged.unique_keys().any(|key| key.parts.iter().all(|part| is_counter(&part.on)));
     is_key.then(|| (at, quote_identifier(column)))

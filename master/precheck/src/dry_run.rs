@@ -10,10 +10,11 @@ use dm_mysql::{
     Connector, Error, Purpose,
     scratch_schema::{CreateAnswer, Scratch},
 };
+use dm_shard_column::ShardKeys;
 use dm_translate::{Refusal, Translator};
 
 use crate::{
-    gather::{Both, TABLES_PER_STEP},
+    gather::{Both, SourceTable, TABLES_PER_STEP},
     progress::Steps,
 };
 
@@ -47,7 +48,17 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
         answer: None,
     };
     let new = source.tables.iter().filter(|it| it.target.as_ref().is_ok_and(|at| !target.tables.contains_key(at)));
-    let mut objects: Vec<DryRun> = new.map(|table| translate(table.name.clone(), &table.create_sql)).collect();
+    let router = subtask.rules().map(|rules| rules.router).unwrap_or_default();
+    let translate_table = |table: &SourceTable| {
+        let keys = ShardKeys::of_source(&router, &table.name);
+        let mut run =
+            translate(table.name.clone(), keys.create_sql(&table.create_sql).as_deref().unwrap_or(&table.create_sql));
+        if let (Ok((_, warnings)), Ok(table_def)) = (&mut run.translation, &table.table_def) {
+            warnings.extend(table_def.foreign_keys.iter().filter_map(|key| keys.warning(key)));
+        }
+        run
+    };
+    let mut objects: Vec<DryRun> = new.map(translate_table).collect();
     let failure = if objects.is_empty() { None } else { try_all(subtask, &mut objects, steps).await.err() };
     let existing: BTreeSet<String> = target.schemas.iter().map(|name| name.to_ascii_lowercase()).collect();
     let new = source.schemas.iter().filter(|it| !existing.contains(&it.target.to_ascii_lowercase()));

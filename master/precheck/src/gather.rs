@@ -87,6 +87,8 @@ pub struct SourceTable {
     pub target: Result<TableName, String>,
     /// The columns that its route adds, with their values.
     pub extracted: Vec<(String, String)>,
+    /// The one among them that DM adds to a new target table and its keys.
+    pub shard_column: Option<String>,
     pub create_sql: String,
     pub table_def: Result<Table, String>,
 }
@@ -194,7 +196,15 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
             };
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
             let table_def = table_def(&create, &facts);
-            tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, table_def });
+            let shard_column = rules.router.shard_column(&entry.name).map(|it| it.name.clone());
+            tables.push(SourceTable {
+                name: entry.name,
+                target,
+                extracted,
+                shard_column,
+                create_sql: create,
+                table_def,
+            });
             if tables.len() % 500 == 0 {
                 tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads definitions");
             }

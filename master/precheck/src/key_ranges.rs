@@ -10,13 +10,18 @@ use dm_ddl::table::{DataType, Index, IndexOn, Table};
 use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
-use crate::{gather::Both, verdict::Finding};
+use crate::{
+    collisions::{advice, shared_keys},
+    gather::Both,
+    verdict::Finding,
+};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ShardRange {
     min: i128,
     max: i128,
     shard: String,
+    advice: String,
 }
 
 pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql::Result<Vec<Finding>> {
@@ -37,13 +42,19 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
                 continue;
             }
             let existing = target.tables.get(at).and_then(|table| table.as_ref().ok());
-            for column in integer_keys(table_def, existing.unwrap_or(table_def)) {
+            let Some(shared) = shared_keys(table, existing) else { continue };
+            for column in integer_keys(table_def, shared) {
                 let sql = format!("SELECT MIN({column}), MAX({column}) FROM {}", table.name);
                 let mut ends = Vec::new();
                 server.read_rows(&sql, |row| ends.extend(row.iter().filter_map(|text| integer((*text)?)))).await?;
                 if let [min, max] = ends[..] {
                     let shard = format!("{} of {}", table.name, subtask.id.source);
-                    ranges.entry((at, column)).or_default().push(ShardRange { min, max, shard });
+                    ranges.entry((at, column)).or_default().push(ShardRange {
+                        min,
+                        max,
+                        shard,
+                        advice: advice(table, existing.is_some()),
+                    });
                 }
             }
         }
@@ -53,8 +64,8 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
         let (lower, upper) = ranges.iter().zip(ranges.iter().skip(1)).find(|(lower, upper)| upper.min <= lower.max)?;
         Some(Finding::warn(format!(
             "the ranges of {column} overlap in {} and {}, and {at} can keep only one row for each value: unless the \
-             shards never use the same value, add an extracted column to the target's key",
-            lower.shard, upper.shard
+             shards never use the same value, {}",
+            lower.shard, upper.shard, upper.advice
         )))
     });
     Ok(findings.collect())

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use dm_config::{SubtaskConfig, TaskConfig};
-use dm_ddl::table::{Column, DataType, Table};
+use dm_ddl::table::{Column, DataType, Table, print};
 use dm_model::TableName;
 use dm_original_checkpoint::plan::keys_separate;
 use regex::RegexSet;
 
 use crate::{
+    collisions::{advice, shared_keys},
     gather::{Both, SourceTable},
     verdict::{Check, CheckState, Finding},
 };
@@ -100,6 +101,9 @@ fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
 
 fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
     let finding = |(column, _): &(String, String)| {
+        if routed.table.shard_column.as_ref() == Some(column) {
+            return shard_column(routed, column);
+        }
         let problem = match (routed.table_def.column(column), routed.target.and_then(|target| target.column(column))) {
             (Some(_), _) => "the source table already has such a column",
             (None, None) => "the target table must exist with this column; create it first",
@@ -110,32 +114,40 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
+fn shard_column(RoutedTableDef { name, table_def, target, .. }: &RoutedTableDef<'_>, column: &str) -> Option<Finding> {
+    if table_def.column(column).is_some() {
+        return Some(Finding::fail(format!(
+            "{name} already has a column `{column}`: give the shard column another name"
+        )));
+    }
+    target.is_some_and(|it| it.column(column).is_none()).then(|| {
+        Finding::fail(format!(
+            "the target table of {name} exists without the shard column. Drop it so that the full copy creates it, or add \
+             `{column}` VARCHAR(162) to it and to its unique keys"
+        ))
+    })
+}
+
 /// Fails only if the full copy of a task with `shard-mode` would create the target from one of them. An existing target
 /// may fit all of them, or the task may resume in the middle of a DDL.
 fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
-    let shape = |table: &Table| {
-        let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
-        (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
-    };
     let (first, others) = shards.split_first()?;
-    let wanted = shape(first.table_def);
     let text = format!("shards of {at} differ in columns or unique keys from {}", first.name);
-    let unlike = naming(&text, others.iter().filter(|it| shape(it.table_def) != wanted));
+    let unlike = naming_each(&text, others, |table| difference(table, first.table_def));
     if task.shard_mode.is_none() {
         return unlike;
     }
     let text = match dm_shard::join(&shards.iter().map(|it| it.table_def).collect::<Vec<_>>()) {
         Ok(joined) => {
-            let is_stricter = |shard: &&RoutedTableDef<'_>| {
+            let stricter_column = |table: &Table| {
                 // A join writes out the charsets that columns inherit from their table.
-                dm_shard::join(&[shard.table_def]).unwrap_or_default().columns.iter().any(|own| {
-                    joined
-                        .column(&own.name)
-                        .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
+                dm_shard::join(&[table]).unwrap_or_default().columns.iter().find_map(|own| {
+                    let (_, it) = joined.column(&own.name)?;
+                    (it.nullable != own.nullable || it.charset != own.charset).then(|| format!("column `{}`", own.name))
                 })
             };
             let text = format!("shards of {at} have stricter nullability or character sets than the others");
-            let unlike = unlike.or_else(|| naming(&text, shards.iter().filter(is_stricter)))?;
+            let unlike = unlike.or_else(|| naming_each(&text, shards, stricter_column))?;
             format!(
                 "{}. Align their definitions, or create this table in the target: {}",
                 unlike.short_error,
@@ -153,14 +165,53 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
     ))
 }
 
+/// The first difference of `table` from `wanted` in its columns, their types and order, or its unique keys.
+fn difference(table: &Table, wanted: &Table) -> Option<String> {
+    let lacked =
+        |of: &Table, by: &Table| Some(of.columns.iter().find(|it| by.column(&it.name).is_none())?.name.clone());
+    if let Some(name) = lacked(wanted, table) {
+        return Some(format!("column `{name}` is missing"));
+    }
+    if let Some(name) = lacked(table, wanted) {
+        return Some(format!("column `{name}` is extra"));
+    }
+    let type_of = |it: &Column| print::data_type(&it.data_type) + if it.unsigned { " unsigned" } else { "" };
+    for (own, other) in table.columns.iter().zip(&wanted.columns) {
+        if own.name.to_lowercase() != other.name.to_lowercase() {
+            return Some(format!("column `{}` is at another position", own.name));
+        }
+        if (&own.data_type, own.unsigned) != (&other.data_type, other.unsigned) {
+            return Some(format!("column `{}` is {} instead of {}", own.name, type_of(own), type_of(other)));
+        }
+    }
+    let keys = |it: &Table| Vec::from_iter(it.unique_keys().map(print::index)).join(", ");
+    let keys_differ = table.unique_keys().map(|key| &key.parts).ne(wanted.unique_keys().map(|key| &key.parts));
+    keys_differ.then(|| format!("the keys are [{}] instead of [{}]", keys(table), keys(wanted)))
+}
+
+/// One warning for all shards that have a `problem`. Those with the same one are named together.
+fn naming_each(
+    text: &str,
+    shards: &[RoutedTableDef<'_>],
+    problem: impl Fn(&Table) -> Option<String>,
+) -> Option<Finding> {
+    let mut problems: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (problem, shard) in shards.iter().filter_map(|it| Some((problem(it.table_def)?, it))) {
+        problems.entry(problem).or_default().push(&shard.name);
+    }
+    let parts = Vec::from_iter(problems.iter().map(|(problem, names)| format!("{problem} in {}", names.join(", "))));
+    (!parts.is_empty()).then(|| Finding::warn(format!("{text}: {}", parts.join("; "))))
+}
+
 fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let first = shards.first()?;
     let counter = first.table_def.columns.iter().find(|column| column.auto_increment)?;
     let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
-    (!keys_separate(first.target.unwrap_or(first.table_def), &extracted)).then(|| {
+    (!keys_separate(shared_keys(first.table, first.target)?, &extracted)).then(|| {
         Finding::warn(format!(
-            "shards of {at} generate `{}` by AUTO_INCREMENT. Make sure that their values cannot collide",
-            counter.name
+            "shards of {at} generate `{}` by AUTO_INCREMENT. If their values can collide, {}",
+            counter.name,
+            advice(first.table, first.target.is_some())
         ))
     })
 }

@@ -195,6 +195,7 @@ fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary
         let target = rules.router.route_table(&name, subtask.id.source.as_str());
         let parsed = parse_create(&create_sql, SqlMode::default());
         SourceTable {
+            shard_column: rules.router.shard_column(&name).map(|it| it.name.clone()),
             name,
             extracted: target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default(),
             target: target.map(|target| target.table).map_err(|error| error.to_string()),

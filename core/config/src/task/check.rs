@@ -9,7 +9,7 @@ use dm_rules::{
     block_allow::{BlockAllowList, is_meta_schema, is_system_schema},
     event_filter::EventFilter,
     online_ddl::OnlineDdl,
-    route::Router,
+    route::{Router, ShardColumn},
 };
 
 use super::{
@@ -129,7 +129,22 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     if instances.iter().any(|instance| instance.sync.multiple_rows) {
         return Err(Error::ForeignKeys { key: "multiple-rows" });
     }
+    // The target would have to execute the cascades, but may lack some foreign keys of these tables.
+    if instances.iter().flat_map(|instance| &instance.routes).any(|route| route.shard_column.is_some()) {
+        return Err(Error::ForeignKeys { key: "shard-column" });
+    }
     Ok(())
+}
+
+pub(super) fn shard_columns(instances: &[Instance]) -> Result<(), Error> {
+    let mut names = instances.iter().flat_map(|instance| &instance.routes).flat_map(|route| &route.shard_column);
+    names.find(|name| !ShardColumn::is_name(name)).map_or(Ok(()), |name| {
+        Err(Error::Value {
+            key: "shard-column",
+            text: name.clone(),
+            expected: "1 to 64 letters, digits and underscores",
+        })
+    })
 }
 
 /// Rows that a task writes to `mysql` could create accounts in the target, and DDL in a meta schema could drop checkpoints.

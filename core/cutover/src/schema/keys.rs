@@ -17,11 +17,11 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
         let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
         found.push(Difference { text, repair });
     }
-    for key in source.def.foreign_keys.iter().filter(|it| !has_foreign_key(it, target)) {
+    for key in source.def.foreign_keys.iter().filter(|it| find_foreign_key(shard, it, target).is_none()) {
         // One ALTER cannot drop and add a foreign key of the same name.
         let name = key.name.clone().filter(|name| target.def.foreign_key(name).is_none());
-        let add = format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }));
-        let repair = Vec::from_iter(translation.is_some_and(|it| has_foreign_key(key, it)).then_some(add));
+        let add = |key: &ForeignKey| format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }));
+        let repair = Vec::from_iter(translation.and_then(|it| find_foreign_key(shard, key, it)).map(add));
         found.push(Difference { text: format!("lacks {}", print::foreign_key(key)), repair });
     }
     for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
@@ -44,9 +44,13 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
     let is_implied = |key: &Index| source.def.unique_keys().any(|own| implies(shard, &own.parts, &key.parts));
     let unique = target.def.unique_keys().filter(|key| key.parts.iter().all(is_shared) && !is_implied(key));
     let unique = unique.map(|key| (print::index(key), Some(drop_index(key))));
-    let foreign = target.def.foreign_keys.iter().filter(|key| !has_foreign_key(key, source)).map(|key| {
-        (print::foreign_key(key), key.name.as_deref().map(|it| format!("DROP FOREIGN KEY {}", quote_identifier(it))))
-    });
+    let foreign =
+        target.def.foreign_keys.iter().filter(|key| find_foreign_key(shard, key, source).is_none()).map(|key| {
+            (
+                print::foreign_key(key),
+                key.name.as_deref().map(|it| format!("DROP FOREIGN KEY {}", quote_identifier(it))),
+            )
+        });
     let checks = target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(|check| {
         (format!("CHECK ({})", check.condition), check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")))
     });
@@ -101,9 +105,15 @@ fn drop_index(index: &Index) -> String {
     format!("DROP INDEX {}", quote_identifier(&index.name))
 }
 
-fn has_foreign_key(own: &ForeignKey, other: &ShownTable) -> bool {
-    let meaning = |key: &ForeignKey| print::foreign_key(&ForeignKey { name: None, ..key.clone() }).to_lowercase();
-    other.def.foreign_keys.iter().any(|key| meaning(key) == meaning(own))
+fn find_foreign_key<'a>(shard: &Shard, own: &ForeignKey, other: &'a ShownTable) -> Option<&'a ForeignKey> {
+    let meaning = |key: &ForeignKey| {
+        let mut key = ForeignKey { name: None, ..key.clone() };
+        for columns in [&mut key.columns, &mut key.parent_columns] {
+            columns.retain(|name| !shard.extracted.iter().any(|it| it.eq_ignore_ascii_case(name)));
+        }
+        print::foreign_key(&key).to_lowercase()
+    };
+    other.def.foreign_keys.iter().find(|key| meaning(key) == meaning(own))
 }
 
 fn find_check<'a>(shard: &Shard, own: &Check, other: &'a ShownTable) -> Option<&'a Check> {

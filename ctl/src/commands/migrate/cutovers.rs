@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn a_cutover_keeps_migrate_from_starting_its_task() {
         let urls = vec!["mysql://u@db1/shop".into(), "mysql://u@db2".into()];
-        let request = Request { urls, name: None, tables: vec![], exclude: vec![], merge: vec![], copy_only: false };
+        let request = Request { urls, ..Request::default() };
         let migration = Migration::new(&request).unwrap();
         let cutover = |task: &str, source: &str, target: &str, stage: CutoverStage| CutoverStatus {
             task: task.into(),

@@ -16,6 +16,8 @@ pub(crate) enum Problem {
     SchemaBeyondRepair { differences: String },
     #[error("the target compares and sorts by {to} instead of {from}: {columns}")]
     OtherCollation { from: String, to: String, columns: String },
+    #[error("in the target, the keys of {tables} are unique only together with `{column}`")]
+    ShardColumn { column: String, tables: String },
     #[error("cannot compare the definitions of {tables}")]
     UnparsedTables { tables: String },
     #[error("the cutover cannot create {objects}")]
@@ -113,6 +115,10 @@ impl Coded for Problem {
             Self::OtherCollation { .. } => (
                 61567,
                 "Accents, trailing spaces and the sort order may count differently. The item Statements names queries whose answers change.",
+            ),
+            Self::ShardColumn { .. } => (
+                61568,
+                "The application must set this column, and use it in joins and conditions: `WHERE id = 1` alone finds a row of each shard.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (

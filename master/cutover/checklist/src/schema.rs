@@ -13,6 +13,7 @@ use dm_ddl::{Capabilities, CollationPolicy};
 use dm_inventory::{Inventory, InventoryTable, Migration, Result, TargetTable};
 use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
+use dm_shard_column::ShardKeys;
 use dm_translate::{Translator, has_same_rules};
 
 use crate::{
@@ -105,9 +106,24 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
         Problem::OtherCollation { from, to, columns: listed(columns, ", ") }.finding(Severity::Warning)
     }));
+    findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
+        Problem::ShardColumn { column, tables: listed(tables, ", ") }.finding(Severity::Warning)
+    }));
     let summary =
         format!("Compared the columns, keys and constraints of {}.", counted(inventory.tables.len(), "table"));
     Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
+}
+
+/// The target tables that have a route's `shard-column`, by its name.
+fn shard_columns<'a>(migration: &Migration, inventory: &'a Inventory) -> BTreeMap<String, Vec<&'a TableName>> {
+    let column = |it: &InventoryTable| migration.sources.get(it.source_idx)?.rules.router.shard_column(&it.name);
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for table in inventory.tables.values() {
+        if let Some(column) = table.shards.iter().find_map(column) {
+            found.entry(column.name.clone()).or_default().push(&table.name);
+        }
+    }
+    found
 }
 
 impl<'a> Comparison<'a> {
@@ -171,7 +187,10 @@ impl<'a> Comparison<'a> {
         };
         let translated = match translation {
             Translation::Skipped => None,
-            Translation::Computed => translator.translate_create(&sql, &table.name.schema).ok(),
+            Translation::Computed => {
+                let extended = ShardKeys::of_source(&source.rules.router, &table.name).create_sql(&sql).ok()?;
+                translator.translate_create(&extended, &table.name.schema).ok()
+            }
         };
         Some(Shard {
             table: ShownTable::parse(&sql, &table.name, &translator.servers.source, route).ok()?,

@@ -258,7 +258,17 @@ const NEW_TASK: &str = "start a new task for it";
 
 /// The first setting that may not change now, and what to do instead.
 fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Option<(&'static str, &'static str)> {
+    // Without the column, a change of one shard's row would also find those of the others.
+    let changes_shard_column = old.routes.iter().any(|route| {
+        let mut same = new
+            .routes
+            .iter()
+            .filter(|it| (&it.target_schema, &it.target_table) == (&route.target_schema, &route.target_table))
+            .peekable();
+        same.peek().is_some() && same.all(|it| it.shard_column != route.shard_column)
+    });
     let never = [
+        ("shard-column", changes_shard_column),
         ("task-mode", old.mode != new.mode),
         ("shard-mode", old.shard_mode != new.shard_mode),
         ("meta-schema", old.meta_schema != new.meta_schema),

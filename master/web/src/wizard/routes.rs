@@ -12,13 +12,16 @@ use crate::{
     url::{Params, Url},
 };
 
+const SHARD_COLUMN: &str = "shard";
+
 pub(super) fn render(wizard: &Wizard) -> Markup {
     let (draft, proposals) = (&wizard.draft, wizard.draft.proposals());
+    let shard_column = draft.shard_column.as_deref().unwrap_or(SHARD_COLUMN);
     let merges = html! {
         div.pad.stack {
             p.muted {
                 @if proposals.is_empty() { "No merge is proposed for these names." }
-                @else { "These names look like shards. Shards need the same columns, and keys that are unique across all of them." }
+                @else { "These names look like shards. Shards need the same columns." }
             }
             @for it in &proposals {
                 label.check.choice {
@@ -29,11 +32,16 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
                     }
                 }
             }
-            details open[!draft.rules.is_empty()] {
+            (checkbox("shard-keys", draft.shard_column.is_some(), html! {
+                "Add the shard's name to the keys"
+                small { "For shards that use the same IDs. Merged tables get one more column, in their primary and unique keys." }
+            }))
+            details open[!draft.rules.is_empty() || shard_column != SHARD_COLUMN] {
                 summary { "Your own rules" }
                 (field("One rule on each line", "PATTERN=database.table, or PATTERN=database.* to keep the table names.", html! {
                     textarea name="rules" rows="3" placeholder="shop_*.orders_*=shop.orders" spellcheck="false" { (draft.rules) }
                 }))
+                (field("Column for the shard's name", "The shards must not have such a column.", html! { input name="shard-column" value=(shard_column); }))
             }
         }
     };
@@ -64,6 +72,7 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
     draft.accepted = form.iter().filter(|it| it.0 == "merge").map(|it| it.1.to_owned()).collect();
     [draft.rules, draft.name, draft.target_database] =
         ["rules", "task", "database"].map(|it| form.get(it).trim().to_owned());
+    draft.shard_column = form.has("shard-keys").then(|| form.get("shard-column").trim().to_owned());
     draft.copy_only = form.has("copy-only");
     if form.get("do") == "back" { wizard.url(Step::Tables) } else { wizard.begin(Job::Check) }
 }

@@ -60,7 +60,7 @@ pub const COLLISION: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "To keep both rows, drop this key in the target or extend it by a column in which they differ, then `resume-task`. If the target's row is outdated or one row may be lost, run `stop-task`, set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
+    "To keep both rows, drop or extend this key in the target, then `resume-task`. If shards use the same values, run `stop-task`, drop the target tables, and migrate again with `--shard-column shard --start-over` (task file: `shard-column: shard` in the route; wizard: \"Add the shard's name to the keys\"). If one row may be lost, run `stop-task`, set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
 );
 /// The target refused the ALTER TABLE that adds deferred indexes.
 const INDEX_BUILD: Code = Code::new(

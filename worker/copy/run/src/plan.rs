@@ -22,6 +22,7 @@ use dm_fence::ChunkRow;
 use dm_model::{TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
 use dm_rules::{reachability::Reachability, route::RouteTarget};
+use dm_shard_column::ShardKeys;
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
 use dm_subtask::{
     config::checks_foreign_keys,
@@ -372,6 +373,7 @@ impl Round<'_> {
         // The target's table was created from the translated definition.
         let translated = |table: &Table| {
             let table = self.ownership.rules.ignored_columns.of(name).table(table);
+            let table = ShardKeys::of_source(&self.ownership.rules.router, name).table(&table);
             self.ownership.translator.table_def(name, &table).unwrap_or_else(|| table.into_owned())
         };
         let then = self.known.get(name).map(|then| translated(&then.table_def));

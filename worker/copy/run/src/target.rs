@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
 use dm_mysql::{Purpose, ServerFacts, SingleStatement, pipeline, schema};
+use dm_shard_column::ShardKeys;
 
 use dm_subtask::{ownership::Ownership, target::refuse_engine};
 use mysql_async::{Conn, prelude::Queryable};
@@ -195,7 +196,9 @@ async fn create_tables(to: &mut Conn, tables: &[&Wanted<'_>], ownership: &Owners
     };
     let (mut creates, mut statements) = (Vec::new(), Vec::new());
     for wanted in tables {
-        let create = translated(ownership, &wanted.create_sql, wanted.table)?;
+        let sql = ShardKeys::of_source(&ownership.rules.router, wanted.table).create_sql(&wanted.create_sql);
+        let sql = sql.map_err(|error| Error::Translate { table: wanted.table.clone(), source: error.into() })?;
+        let create = translated(ownership, &sql, wanted.table)?;
         statements.push(routed(&create, wanted));
         creates.push((*wanted, create));
     }

@@ -8,6 +8,7 @@ use std::mem::discriminant;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::TableName;
 use dm_row::literal::Dialect;
+use dm_shard_column::ShardKeys;
 use dm_translate::Collations;
 
 use super::{DueTable, Error, TableSurvey, TargetKind};
@@ -124,6 +125,7 @@ impl AutoCopy {
 
 fn translated(config: &Config, due: &DueTable, source: &Table) -> Table {
     let source = config.ignored_columns.of(&due.row.table).table(source);
+    let source = ShardKeys::of_source(&config.router, &due.row.table).table(&source);
     config.translator.table_def(&due.row.table, &source).unwrap_or_else(|| source.into_owned())
 }
 

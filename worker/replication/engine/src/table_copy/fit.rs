@@ -8,6 +8,7 @@
 
 use dm_ddl::table::{Column, ForeignKey, Index, Table};
 use dm_model::TableName;
+use dm_shard_column::ShardKeys;
 
 use super::DueTable;
 use crate::{config::Config, tables::catalog::is_replicated};
@@ -29,6 +30,7 @@ impl Fit {
         };
         let translate = |source: &Table| {
             let source = &*config.ignored_columns.of(&due.row.table).table(source);
+            let source = &*ShardKeys::of_source(&config.router, &due.row.table).table(source);
             let mut table = config.translator.table_def(&due.row.table, source).unwrap_or_else(|| source.clone());
             // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added now.
             table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));

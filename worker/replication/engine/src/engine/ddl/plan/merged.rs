@@ -11,9 +11,14 @@ use dm_model::TableName;
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_schema::changed_tables::changed_tables;
 use dm_shard::Execution;
+use dm_shard_column::ShardKeys;
 use dm_translate::Subject;
 
-use super::{DdlPlan, DdlPlanner, ShardChange, rules::table_part, translation::REPAIRABLE};
+use super::{
+    DdlPlan, DdlPlanner, ShardChange,
+    rules::table_part,
+    translation::{REPAIRABLE, translate},
+};
 use crate::{
     engine::{Config, Error, ddl::existing::Presence, read::Part},
     source::binlog_operator::{Instead, OperatorMatch},
@@ -101,7 +106,7 @@ pub fn merged_steps(
     for sql in own {
         for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
             let subject = Subject { before: tracker.table(target), schema: None, target: Some(target) };
-            let translation = config.translator.translate(&piece, subject)?;
+            let translation = translate(config, ShardKeys::of_target(&config.router, target), &piece, subject)?;
             warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
             for (step, number) in translation.steps.iter().zip(&mut numbers) {
                 let merged = MergedStep::new(number, &step.piece, &TableName::clone);
@@ -145,6 +150,14 @@ impl DdlPlanner<'_> {
                 _ => return Err(Error::Merged { table, target }),
             }
             return Ok(Vec::new());
+        }
+        let Config { router, source, .. } = self.config;
+        let mark = |table: &TableName| {
+            router.shard_column(table)?;
+            router.route_table(table, source.as_str()).ok().map(|it| it.extracted)
+        };
+        if let Some((table, _)) = piece.target().zip(piece.renamed_to()).filter(|(from, to)| mark(from) != mark(to)) {
+            return Err(Error::ShardDdl { table, why: "its rows would need another value in the shard column" });
         }
         self.translated(piece, &mut plan.warnings)
     }

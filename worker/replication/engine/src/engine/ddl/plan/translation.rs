@@ -6,10 +6,11 @@
 use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;
 use dm_schema::ddl_findings::Doubt;
-use dm_translate::{ComputedValues, Step, Subject, VALUE_FOUND};
+use dm_shard_column::ShardKeys;
+use dm_translate::{ComputedValues, Step, Subject, Translation, VALUE_FOUND};
 
 use super::{DdlPlanner, rules::ignorable};
-use crate::engine::{Error, read::Part};
+use crate::engine::{Config, Error, read::Part};
 
 /// The server errors for DROP CONSTRAINT of a constraint that does not exist.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
@@ -45,7 +46,10 @@ impl DdlPlanner<'_> {
             let why = format!("the source no longer shows which charset column `{}` had", column.name);
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
-        let translation = self.config.translator.translate(piece, subject)?;
+        let translation = match &table {
+            Some(table) => translate(self.config, ShardKeys::of_source(&self.config.router, table), piece, subject)?,
+            None => self.config.translator.translate(piece, subject)?,
+        };
         // Whether the table is compared with the source after the ALTER. It is not if checks alone verify the new
         // values (`Checked`), or if its rows are filtered, so that it differs anyway.
         let is_compared = table.as_ref().is_some_and(|table| !self.config.filters_rows_of(table))
@@ -76,6 +80,21 @@ impl DdlPlanner<'_> {
         };
         translation.steps.into_iter().map(part).collect()
     }
+}
+
+/// Translates a piece on a table, after adding the route's shard column to its keys.
+pub(super) fn translate(
+    config: &Config,
+    keys: ShardKeys<'_>,
+    piece: &Piece,
+    subject: Subject<'_>,
+) -> Result<Translation, Error> {
+    let (piece, warnings) = keys.statement(piece, subject.before)?;
+    let before = subject.before.map(|table| keys.table(table));
+    let subject = Subject { before: before.as_deref(), ..subject };
+    let mut translation = piece.map(|it| config.translator.translate(&it, subject)).transpose()?.unwrap_or_default();
+    translation.warnings.extend(warnings);
+    Ok(translation)
 }
 
 /// Whether this DROP CONSTRAINT had IF EXISTS in the source. Tracked definitions do not show whether a CHECK constraint
