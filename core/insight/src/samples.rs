@@ -1,4 +1,6 @@
 //! Lag and rate samples. A *frame* has one sample of each subtask, in a fixed binary layout.
+//!
+//! Frames never expire. When they exceed their budget, neighbours are merged, so that older ones cover more time.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +8,12 @@ use dm_model::{Epoch, Revision, SubtaskId, UnitKind};
 
 use crate::text::stable_hash;
 
-/// How long frames are kept.
-pub const RETENTION_MS: i64 = 2 * 3_600_000;
+/// The budget of all frames together, because every Raft snapshot contains them.
+const MAX_FRAMES: usize = 1_440;
+const MAX_TOTAL_BYTES: usize = 1_500_000;
 /// The series ID, then lag, rows and bytes as 32-bit integers; little-endian.
 const SAMPLE_BYTES: usize = 20;
-/// Keeps a frame below 64 KiB.
+/// Keeps a part of a frame below 64 KiB.
 const MAX_FRAME_SAMPLES: usize = 3_000;
 const UNKNOWN_LAG: u32 = u32::MAX;
 
@@ -25,6 +28,15 @@ pub struct Sample {
     pub lag_seconds: Option<u32>,
     pub rows_per_second: u32,
     pub bytes_per_second: u32,
+}
+
+/// A stored frame.
+#[derive(Debug, Clone)]
+pub struct Frame<'a> {
+    /// Unix time.
+    pub end_ms: i64,
+    /// Each begins with the frame's span in milliseconds, as a 64-bit integer.
+    pub parts: Vec<&'a [u8]>,
 }
 
 /// A subtask's counters. They are comparable only within one `run`.
@@ -50,14 +62,56 @@ struct Sums {
     n_bytes: u64,
 }
 
-/// The time between two frames: 5 s for every 50 subtasks, which limits all frames together to 1.5 MB.
+/// The time between two frames: 5 s for every 50 subtasks.
 pub fn interval_ms(n_subtasks: usize) -> u64 {
     5_000 * n_subtasks.div_ceil(50).max(1) as u64
 }
 
-/// The samples of a frame. Trailing bytes are ignored.
-pub fn decode(frame: &[u8]) -> impl Iterator<Item = (SeriesId, Sample)> {
-    frame.chunks_exact(SAMPLE_BYTES).filter_map(|bytes| {
+/// If `frames`, oldest first, exceed their budget: the two neighbours that cover the least time for their age.
+pub fn next_merge<'a, 'b>(frames: &'a [Frame<'b>]) -> Option<[&'a Frame<'b>; 2]> {
+    let n_bytes: usize = frames.iter().flat_map(|it| &it.parts).map(|it| it.len()).sum();
+    let now_ms = frames.last().filter(|_| frames.len() > MAX_FRAMES || n_bytes > MAX_TOTAL_BYTES)?.end_ms;
+    frames.windows(2).map(|pair| [&pair[0], &pair[1]]).min_by_key(|[older, newer]| {
+        let until = |end_ms: i64| u128::from(end_ms.abs_diff(older.start_ms()));
+        (until(newer.end_ms) << 32) / until(now_ms).max(1)
+    })
+}
+
+/// The parts of one frame that ends with `newer` and replaces both, with the highest lag and the mean rates of each
+/// series that `exists`.
+pub fn merge([older, newer]: [&Frame<'_>; 2], exists: impl Fn(SeriesId) -> bool) -> Vec<Vec<u8>> {
+    let (old_ms, new_ms) = (older.span_ms() as f64, newer.span_ms() as f64);
+    let mean =
+        |old: u32, new: u32| ((f64::from(old) * old_ms + f64::from(new) * new_ms) / (old_ms + new_ms)).round() as u32;
+    let mut merged: BTreeMap<SeriesId, Sample> = older.samples().collect();
+    for (id, new) in newer.samples() {
+        let old = merged.entry(id).or_insert(new);
+        *old = Sample {
+            lag_seconds: old.lag_seconds.max(new.lag_seconds),
+            rows_per_second: mean(old.rows_per_second, new.rows_per_second),
+            bytes_per_second: mean(old.bytes_per_second, new.bytes_per_second),
+        };
+    }
+    encode(newer.end_ms.abs_diff(older.start_ms()), merged.into_iter().filter(|(id, _)| exists(*id)))
+}
+
+fn encode(span_ms: u64, samples: impl Iterator<Item = (SeriesId, Sample)>) -> Vec<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for (id, it) in samples {
+        bytes.extend(id.0.to_le_bytes());
+        for value in [it.lag_seconds.unwrap_or(UNKNOWN_LAG), it.rows_per_second, it.bytes_per_second] {
+            bytes.extend(value.to_le_bytes());
+        }
+    }
+    bytes
+        .chunks(SAMPLE_BYTES * MAX_FRAME_SAMPLES)
+        .map(|part| [span_ms.to_le_bytes().as_slice(), part].concat())
+        .collect()
+}
+
+/// Trailing bytes are ignored.
+fn decode(part: &[u8]) -> impl Iterator<Item = (SeriesId, Sample)> {
+    part.get(size_of::<u64>()..).unwrap_or_default().chunks_exact(SAMPLE_BYTES).filter_map(|bytes| {
         let (id, values) = bytes.split_first_chunk()?;
         let [lag, rows, bytes] = *values.as_chunks::<4>().0 else { return None };
         let sample = Sample {
@@ -67,6 +121,22 @@ pub fn decode(frame: &[u8]) -> impl Iterator<Item = (SeriesId, Sample)> {
         };
         Some((SeriesId(u64::from_le_bytes(*id)), sample))
     })
+}
+
+impl Frame<'_> {
+    /// The time before its end that the frame covers; positive.
+    pub fn span_ms(&self) -> i64 {
+        self.parts.first().and_then(|it| it.first_chunk::<8>()).map_or(1, |it| i64::from_le_bytes(*it).max(1))
+    }
+
+    /// One for each subtask that was observed in that time.
+    pub fn samples(&self) -> impl Iterator<Item = (SeriesId, Sample)> {
+        self.parts.iter().flat_map(|part| decode(part))
+    }
+
+    fn start_ms(&self) -> i64 {
+        self.end_ms.saturating_sub(self.span_ms())
+    }
 }
 
 impl SeriesId {
@@ -88,7 +158,7 @@ impl Sampler {
         }
     }
 
-    /// Ends the interval if it is over, and returns its frames. `now_ms` is from a monotonic clock.
+    /// Ends the interval if it is over, and returns the parts of its frame. `now_ms` is from a monotonic clock.
     pub fn take_frames(&mut self, now_ms: u64, interval_ms: u64) -> Vec<Vec<u8>> {
         let started_ms = *self.started_ms.get_or_insert(now_ms);
         if now_ms / interval_ms <= started_ms / interval_ms {
@@ -96,15 +166,13 @@ impl Sampler {
         }
         self.started_ms = Some(now_ms);
         self.counters.retain(|id, _| self.sums.contains_key(id));
-        let rate = |n: u64| n.saturating_mul(1_000).div_ceil(now_ms - started_ms);
-        let mut bytes = Vec::new();
-        for (id, sums) in std::mem::take(&mut self.sums) {
-            bytes.extend(id.0.to_le_bytes());
-            for value in [sums.max_lag_seconds.unwrap_or(UNKNOWN_LAG.into()), rate(sums.n_rows), rate(sums.n_bytes)] {
-                bytes.extend(u32::try_from(value).unwrap_or(u32::MAX).to_le_bytes());
-            }
-        }
-        bytes.chunks(SAMPLE_BYTES * MAX_FRAME_SAMPLES).map(<[u8]>::to_vec).collect()
+        let narrow = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
+        let rate = |n: u64| narrow(n.saturating_mul(1_000).div_ceil(now_ms - started_ms));
+        let samples = std::mem::take(&mut self.sums).into_iter().map(|(id, sums)| {
+            let lag_seconds = sums.max_lag_seconds.map(narrow);
+            (id, Sample { lag_seconds, rows_per_second: rate(sums.n_rows), bytes_per_second: rate(sums.n_bytes) })
+        });
+        encode(now_ms - started_ms, samples)
     }
 }
 
@@ -131,10 +199,48 @@ mod tests {
     }
 
     #[test]
-    fn the_total_size_does_not_grow_with_the_cluster() {
-        for n_subtasks in [1, 50, 51, 1_000, 10_000] {
-            let n_frames = RETENTION_MS as usize / interval_ms(n_subtasks) as usize;
-            assert!(n_frames * n_subtasks * SAMPLE_BYTES < 1_500_000);
+    fn a_merge_keeps_the_peak_and_the_number_of_rows_and_drops_removed_subtasks() {
+        let stored = Stored::from([(3_000, parts(3_000, 3_002, 10)), (4_000, parts(1_000, 3_002, 50))]);
+        let both = frames(&stored);
+        assert!(next_merge(&both).is_none());
+        let stored = Stored::from([(4_000, merge([&both[0], &both[1]], |id| id.0 != 7))]);
+        let merged = frames(&stored).remove(0);
+        assert_eq!((merged.span_ms(), merged.parts.len(), merged.samples().count()), (4_000, 2, 3_001));
+        assert!(merged.samples().all(|(_, it)| (it.lag_seconds, it.rows_per_second) == (Some(50), 20)));
+    }
+
+    #[test]
+    fn the_history_keeps_its_start_and_its_recent_detail_within_the_budget() {
+        for (n_subtasks, n_frames) in [(1, 2_000), (1_000, 300)] {
+            let (mut stored, step_ms) = (Stored::new(), interval_ms(n_subtasks).cast_signed());
+            for n in 1..=n_frames {
+                stored.insert(n * step_ms, parts(step_ms.unsigned_abs(), n_subtasks as u64, 1));
+                let next = next_merge(&frames(&stored)).map(|pair| (pair.map(|it| it.end_ms), merge(pair, |_| true)));
+                if let Some(([older_ms, newer_ms], merged)) = next {
+                    stored.remove(&older_ms);
+                    stored.insert(newer_ms, merged);
+                }
+            }
+            let kept = frames(&stored);
+            assert!(
+                kept.len() <= MAX_FRAMES && stored.values().flatten().map(Vec::len).sum::<usize>() <= MAX_TOTAL_BYTES
+            );
+            assert_eq!((kept[0].start_ms(), kept.iter().map(Frame::span_ms).sum::<i64>()), (0, n_frames * step_ms));
+            assert!(kept.iter().all(|it| it.span_ms() <= step_ms.max((n_frames * step_ms - it.start_ms()) / 10)));
         }
+    }
+
+    type Stored = BTreeMap<i64, Vec<Vec<u8>>>;
+
+    fn frames(stored: &Stored) -> Vec<Frame<'_>> {
+        stored
+            .iter()
+            .map(|(&end_ms, parts)| Frame { end_ms, parts: parts.iter().map(Vec::as_slice).collect() })
+            .collect()
+    }
+
+    fn parts(span_ms: u64, n_subtasks: u64, value: u32) -> Vec<Vec<u8>> {
+        let sample = Sample { lag_seconds: Some(value), rows_per_second: value, bytes_per_second: value };
+        encode(span_ms, (0..n_subtasks).map(|id| (SeriesId(id), sample)))
     }
 }

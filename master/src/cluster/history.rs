@@ -1,8 +1,11 @@
 //! Where timelines and lag samples are stored in the replicated key-value space (ADR 50).
 
-use dm_insight::timeline::Timeline;
-use dm_model::UnixMillis;
-use dm_state::{Command, State, command::CasMeta, record::Task};
+use dm_insight::{samples::Frame, timeline::Timeline};
+use dm_state::{
+    Command, State,
+    command::{CasMeta, DeleteMeta, PutMeta},
+    record::Task,
+};
 
 const TIMELINES: &str = "dm/timeline/";
 const FRAMES: &str = "dm/samples/";
@@ -26,14 +29,22 @@ pub(crate) fn replace_timeline(state: &State, key: &str, timeline: &Timeline) ->
     Command::CasMeta(CasMeta { key: key.to_owned(), expect, value: timeline.encode() })
 }
 
-pub(crate) fn frame_key(time: UnixMillis, part_idx: usize) -> String {
-    format!("{FRAMES}{:013}/{part_idx}", time.0)
+/// The commands that store the frame that ends at `end_ms`, in place of any other. Without `parts`, they delete it.
+pub(crate) fn replace_frame(state: &State, end_ms: i64, parts: Vec<Vec<u8>>) -> Vec<Command> {
+    let prefix = format!("{FRAMES}{end_ms:013}/");
+    let keys: Vec<String> = (0..parts.len()).map(|part_idx| format!("{prefix}{part_idx}")).collect();
+    let surplus = state.meta_keys().map(|(key, _)| key).filter(|key| key.starts_with(&prefix) && !keys.contains(key));
+    let puts = keys.iter().cloned().zip(parts).map(|(key, value)| Command::PutMeta(PutMeta { key, value }));
+    puts.chain(surplus.map(|key| Command::DeleteMeta(DeleteMeta { key: key.clone() }))).collect()
 }
 
-/// The key, time and bytes of each frame of samples, oldest first.
-pub(crate) fn frames(state: &State) -> impl Iterator<Item = (&String, UnixMillis, &[u8])> {
-    state.meta_keys().filter_map(|(key, stored)| {
+/// Oldest first.
+pub(crate) fn frames(state: &State) -> Vec<Frame<'_>> {
+    let parts = state.meta_keys().filter_map(|(key, stored)| {
         let (time, _) = key.strip_prefix(FRAMES)?.split_once('/')?;
-        Some((key, UnixMillis(time.parse().ok()?), stored.value.as_slice()))
-    })
+        Some((time.parse::<i64>().ok()?, stored.value.as_slice()))
+    });
+    let parts = Vec::from_iter(parts);
+    let by_time = parts.chunk_by(|a, b| a.0 == b.0);
+    by_time.map(|parts| Frame { end_ms: parts[0].0, parts: parts.iter().map(|it| it.1).collect() }).collect()
 }

@@ -2,7 +2,11 @@
 //!
 //! If a write fails, the next round derives the same events again.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_insight::{
     samples::{self, Sampler, SeriesId},
@@ -10,10 +14,7 @@ use dm_insight::{
 };
 use dm_model::{Revision, TaskName, error::Chain};
 use dm_runtime::clock;
-use dm_state::{
-    Command, Rejection, State,
-    command::{DeleteMeta, PutMeta},
-};
+use dm_state::{Command, Rejection, State, command::DeleteMeta};
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -131,13 +132,16 @@ impl Recorder {
     }
 
     fn update_samples(&mut self, state: &State) -> Vec<Command> {
-        let now = clock::wall();
-        let frames = self.sampler.take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
-        let put = |(part_idx, value)| Command::PutMeta(PutMeta { key: history::frame_key(now, part_idx), value });
-        // One per round is faster than frames are added, and avoids a burst after a long outage.
-        let expired = history::frames(state).next().filter(|(_, time, _)| now.0 - time.0 > samples::RETENTION_MS);
-        let delete = expired.map(|(key, ..)| Command::DeleteMeta(DeleteMeta { key: key.clone() }));
-        frames.into_iter().enumerate().map(put).chain(delete).collect()
+        let parts = self.sampler.take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
+        let mut commands = history::replace_frame(state, clock::wall().0, parts);
+        // One merge per round is faster than frames are added.
+        if let Some([older, newer]) = samples::next_merge(&history::frames(state)) {
+            let series: BTreeSet<_> = state.subtasks().map(|it| SeriesId::new(&it.id, it.created)).collect();
+            let merged = samples::merge([older, newer], |id| series.contains(&id));
+            commands.extend(history::replace_frame(state, newer.end_ms, merged));
+            commands.extend(history::replace_frame(state, older.end_ms, Vec::new()));
+        }
+        commands
     }
 
     /// The timeline with the oldest unsent event comes first.

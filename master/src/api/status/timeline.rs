@@ -8,7 +8,6 @@ use dm_insight::{
 };
 use dm_model::TaskName;
 use dm_proto::pb;
-use dm_runtime::clock;
 use dm_state::State;
 
 use crate::{
@@ -37,7 +36,7 @@ pub(crate) fn get(
     Ok(pb::GetTimelineResponse {
         result: true,
         msg: view.note(),
-        series: series(state, &task.name, request.since_ms.max(clock::wall().0 - samples::RETENTION_MS)),
+        series: series(state, &task.name, request.since_ms),
         events,
         interval_ms: samples::interval_ms(state.subtasks().len()).cast_signed(),
         missing_for_cutover: missing.collect(),
@@ -59,11 +58,12 @@ fn series(state: &State, task: &TaskName, since_ms: i64) -> Vec<pb::LagSeries> {
         indexes.insert(SeriesId::new(&subtask.id, subtask.created), series.len());
         series.push(pb::LagSeries { source: subtask.id.source.to_string(), samples: Vec::new() });
     }
-    for (_, time, frame) in history::frames(state).filter(|(_, time, _)| time.0 > since_ms) {
-        for (id, sample) in samples::decode(frame) {
+    for frame in history::frames(state).iter().filter(|it| it.end_ms > since_ms) {
+        for (id, sample) in frame.samples() {
             let Some(&series_idx) = indexes.get(&id) else { continue };
             series[series_idx].samples.push(pb::LagSample {
-                time_ms: time.0,
+                time_ms: frame.end_ms,
+                span_ms: frame.span_ms(),
                 lag_seconds: sample.lag_seconds.map_or(-1, i64::from),
                 rows_per_second: sample.rows_per_second.into(),
                 bytes_per_second: sample.bytes_per_second.into(),
