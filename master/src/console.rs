@@ -11,6 +11,7 @@ mod dry_runs;
 mod failure;
 mod login;
 mod pages;
+mod servers;
 mod state;
 mod task;
 mod visit;
@@ -39,6 +40,8 @@ pub(crate) fn routes(context: &Context) -> Router {
         .route("/dashboard/new", get(wizard::show).post(wizard::submit))
         .route("/dashboard/cluster", get(pages::cluster))
         .route("/dashboard/history", get(pages::history))
+        .route("/dashboard/manual/", get(pages::manual))
+        .route("/dashboard/manual/{*page}", get(pages::manual))
         .route("/dashboard/action", get(action::confirm).post(action::execute))
         .route("/dashboard/cutover/script", get(cutover::script))
         .route("/dashboard/cutover/validation", get(cutover::validation))

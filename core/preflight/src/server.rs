@@ -91,6 +91,15 @@ impl Server {
         Ok(entries.into_iter().filter(TableEntry::is_table).collect())
     }
 
+    /// As [`tables`](Self::tables), without reading their statistics.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn table_names(&mut self) -> Result<Vec<TableName>, Report> {
+        let entries = self.inspector.table_names().await.map_err(|error| self.failed(&error))?;
+        Ok(entries.into_iter().filter(TableEntry::is_table).map(|it| it.name).collect())
+    }
+
     /// The tables that have a primary key, or a unique key of NOT NULL columns.
     ///
     /// # Errors

@@ -21,7 +21,9 @@ pub(super) async fn confirm(visit: Visit) -> Response {
 }
 
 pub(super) async fn execute(visit: Visit, body: Bytes) -> Response {
-    visit.respond(run(&visit, &Params::parse(&body)).await)
+    // The button of an action that only reads has no form of its own.
+    let form = if body.is_empty() { visit.url.params.clone() } else { Params::parse(&body) };
+    visit.respond(run(&visit, &form).await)
 }
 
 fn parse(params: &Params) -> Result<Action, Failure> {

@@ -29,7 +29,10 @@ const MAX_KEYS: usize = 16;
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-pub(super) struct Cache<T>(Mutex<Slots<T>>);
+pub(super) struct Cache<T> {
+    slots: Mutex<Slots<T>>,
+    min_rest: Duration,
+}
 
 /// Each slot has the time of its last use.
 type Slots<T> = HashMap<String, (Instant, watch::Sender<Slot<T>>)>;
@@ -41,6 +44,11 @@ struct Slot<T> {
 }
 
 impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
+    /// For answers that rarely change.
+    pub(super) fn resting(min_rest: Duration) -> Self {
+        Self { slots: Mutex::default(), min_rest }
+    }
+
     /// The latest answer for `key`. `query` runs only if one is due.
     pub(super) async fn get(
         &self,
@@ -52,7 +60,7 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
         let mut updates = slot.subscribe();
         if slot.send_if_modified(|it| it.due.take_if(|due| *due <= Instant::now()).is_some()) {
             let is_recent = slot.borrow().fetched.time_ms.is_some_and(|at| clock::wall().0 - at < RECENT_MS);
-            tasks.spawn("console query", refresh(slot, query));
+            tasks.spawn("console query", refresh(slot, self.min_rest, query));
             let wait = if is_recent { BRIEF_WAIT } else { FIRST_WAIT };
             let _is_late = timeout(wait, updates.wait_for(|it| it.due.is_some())).await.is_err();
         }
@@ -82,15 +90,15 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn refresh<T>(slot: watch::Sender<Slot<T>>, query: impl Future<Output = Result<T, String>>) {
+async fn refresh<T>(slot: watch::Sender<Slot<T>>, min_rest: Duration, query: impl Future<Output = Result<T, String>>) {
     let began = Instant::now();
     let answer = timeout(QUERY_LIMIT, query).await.unwrap_or_else(|_| Err(format!("no answer within {QUERY_LIMIT:?}")));
     slot.send_modify(|slot| {
-        slot.due = Some(Instant::now() + MAX_REST.min(began.elapsed() * REST_FACTOR));
+        slot.due = Some(Instant::now() + MAX_REST.min(began.elapsed() * REST_FACTOR).max(min_rest));
         match answer {
             Ok(value) => slot.fetched = Fetched { value: Arc::new(value), time_ms: Some(clock::wall().0), error: None },
             Err(error) => slot.fetched.error = Some(error),

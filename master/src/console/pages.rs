@@ -1,13 +1,21 @@
 //! The pages about the whole cluster.
 
-use axum::response::{Html, Response};
+use axum::{
+    http::Uri,
+    response::{Html, Response},
+};
 use dm_proto::pb::{self, master_server::Master};
 use dm_web::{
+    frame::Frame,
     page,
     ui::listing::{Listing, PAGE_SIZE},
+    url::Url,
 };
 
 use super::{cutover, failure::Failure, visit::Visit};
+
+/// The path below `docs/` and the Markdown of each page; see build.rs.
+static MANUAL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 pub(super) async fn overview(visit: Visit) -> Response {
     let both = tokio::try_join!(visit.status(""), cutover::list(&visit, ""));
@@ -30,6 +38,13 @@ pub(super) async fn history(visit: Visit) -> Response {
         audit => audit,
     };
     visit.respond(audit.map(|audit| Html(page::history::render(&visit.frame_after(&audit.msg), &audit))))
+}
+
+pub(super) async fn manual(visit: Visit, uri: Uri) -> Response {
+    let path = uri.path().strip_prefix("/dashboard/manual/").filter(|it| !it.is_empty()).unwrap_or("SUMMARY.md");
+    let page = MANUAL.iter().find(|it| it.0 == path).ok_or_else(|| Failure::not_found("this page of the manual"));
+    let frame = Frame { url: Url::new("manual/"), ..visit.frame() };
+    visit.respond(page.map(|(_, markdown)| Html(dm_web::manual::render(&frame, markdown))))
 }
 
 pub(super) async fn unknown(visit: Visit) -> Response {

@@ -10,9 +10,9 @@ use std::{
 
 use dm_proto::pb::{self, master_server::Master};
 use dm_runtime::clock;
-use dm_web::status::LastKnown;
+use dm_web::{page::task::Servers, status::LastKnown};
 
-use super::{cache::Cache, drafts::Drafts, dry_runs::DryRuns, failure::Failure};
+use super::{cache::Cache, drafts::Drafts, dry_runs::DryRuns, failure::Failure, servers};
 use crate::{authorization::Caller, context::Context, grpc::ApiService};
 
 /// The status is also fetched while no page is open, because people open the console after something has broken.
@@ -23,6 +23,7 @@ pub(super) struct Console {
     /// The caches have the task's name as their key.
     pub(super) tables: Cache<Vec<pb::ReportedTable>>,
     pub(super) copies: Cache<Vec<pb::CopyProgress>>,
+    pub(super) servers: Cache<Servers>,
     /// Contains row values.
     pub(super) differences: Cache<pb::GetValidationErrorResponse>,
     pub(super) dry_runs: DryRuns,
@@ -38,6 +39,7 @@ impl Console {
             api: ApiService { context: context.clone() },
             tables: Cache::default(),
             copies: Cache::default(),
+            servers: Cache::resting(servers::REST),
             differences: Cache::default(),
             dry_runs: DryRuns::default(),
             drafts: Drafts::default(),
@@ -79,6 +81,7 @@ async fn keep_fresh(console: Weak<Console>) {
         console.tables.forget_idle();
         console.drafts.forget_idle();
         console.dry_runs.forget_old();
+        console.servers.forget_idle();
         console.copies.forget_idle();
         console.differences.forget_idle();
     }

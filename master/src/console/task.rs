@@ -10,7 +10,7 @@ use dm_proto::pb::{self, master_server::Master};
 use dm_state::State;
 use dm_web::page::task::{self, Past, Setup, Tab, tables::Tables};
 
-use super::{cutover, failure::Failure, visit::Visit};
+use super::{cutover, failure::Failure, servers, visit::Visit};
 use crate::{
     authorization::{Caller, Rpc},
     leader::fence::config_of,
@@ -31,7 +31,13 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     // Without a leader, each read waits for one, so they run together.
     let (status, tab) = tokio::try_join!(visit.status(name), tab(visit, &task))?;
     let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
-    let setup = setup(&visit.context().cluster.local(), &task).unwrap_or_default();
+    let (context, state) = (visit.context(), visit.context().cluster.local());
+    let mut setup = setup(&state, &task).unwrap_or_default();
+    if let Some(created_at) = state.task(&task).map(|it| it.created_at) {
+        let key = format!("{name} {} {:?} {}", created_at.0, setup.sources, setup.target);
+        let query = Box::pin(servers::describe(context.clone(), task.clone()));
+        setup.servers = visit.console.servers.get(&context.tasks, &key, async move { Ok(query.await) }).await.value;
+    }
     task::render(&frame, &status, &setup, &tab).ok_or_else(unknown)
 }
 
@@ -100,6 +106,7 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         is_reverse: text.starts_with(rollback_plan::HEADER),
         target: if config.mode.has_target() { address(&config.target) } else { dump_directories(&config) },
         sources: sources.collect(),
+        ..Setup::default()
     })
 }
 

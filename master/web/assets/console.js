@@ -132,8 +132,6 @@ if (toast) {
   setParameters({ done: "" });
   setTimeout(() => toast.remove(), TOAST_MS);
 }
-const tab = document.querySelector(".tabs [aria-current]");
-tab?.parentElement.scrollTo(tab.offsetLeft - innerWidth / 3, 0);
 if ("live" in document.body.dataset) {
   setTimeout(poll, POLL_MS);
   setInterval(tick, CLOCK_MS);

@@ -160,6 +160,14 @@ impl Action {
         has_input && self.missing().next().is_none()
     }
 
+    /// Whether the action changes neither data nor the task. Its button then executes it without a confirmation.
+    pub fn only_reads(&self) -> bool {
+        match self.request() {
+            Request::CheckStatements(request) => !request.forget_log,
+            other => matches!(other, Request::ShowRefusedRows(_) | Request::CheckCutover(_)),
+        }
+    }
+
     /// The page that explains the action and asks for confirmation.
     pub fn url(&self) -> Url {
         self.values.iter().fold(Url::new("action").with("do", self.verb.name), |url, (name, it)| url.with(name, it))

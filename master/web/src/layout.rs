@@ -23,8 +23,8 @@ static ASSET_VERSION: LazyLock<u64> = LazyLock::new(|| {
 });
 
 /// The links of the navigation: text, page, and the other page that belongs to it.
-const SECTIONS: [(&str, &[&str]); 3] =
-    [("Tasks", &["", "task", "new"]), ("Cluster", &["cluster"]), ("History", &["history"])];
+const SECTIONS: [(&str, &[&str]); 4] =
+    [("Tasks", &["", "task", "new"]), ("Cluster", &["cluster"]), ("History", &["history"]), ("Manual", &["manual/"])];
 
 /// How a page behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +66,8 @@ pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String 
                     @if kind != Kind::Public { (banners(frame)) }
                     (body)
                 }
+                // Buttons that need no confirmation submit it, also from inside another form.
+                form id="read" method="post" hidden {}
                 @if let Some(verb) = Verb::named(frame.param("done")) {
                     div.toast role="status" data-done=(verb.name) { (verb.done) }
                 }

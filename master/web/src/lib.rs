@@ -14,6 +14,7 @@ pub mod action;
 pub mod format;
 pub mod frame;
 pub mod layout;
+pub mod manual;
 pub mod page;
 pub mod status;
 #[cfg(test)]

@@ -7,7 +7,10 @@ use crate::{
     format,
     frame::Frame,
     page::overview,
-    status::{LastKnown, problem::suggested},
+    status::{
+        LastKnown, Task,
+        problem::{Problem, suggested},
+    },
     ui::chart::{Chart, Measure},
     url::Url,
 };
@@ -138,4 +141,48 @@ fn values_are_formatted_for_people() {
 fn a_quoted_statement_is_one_piece_of_code() {
     let html = crate::ui::prose("`ALTER TABLE `a`.`b` ADD KEY (`c`)` failed in `<d>`").into_string();
     assert_eq!(html, "<code>ALTER TABLE a.b ADD KEY (c)</code> failed in <code>&lt;d&gt;</code>");
+}
+
+#[test]
+fn backticks_remain_only_where_they_are_needed() {
+    for (text, html) in [
+        ("Entry '1' of `a`.`b`", "Entry '1' of <code>a.b</code>"),
+        ("`DROP TABLE `a`.`b`` in `c``d`", "<code>DROP TABLE a.b</code> in <code>c`d</code>"),
+        ("Cut `é…", "Cut <code>é…</code>"),
+        (r"In `t` run 'SET `a` = '\''x'\'''.", r"In <code>t</code> run <code>'SET `a` = '\''x'\'''</code>."),
+    ] {
+        assert_eq!(crate::ui::prose(text).into_string(), html);
+    }
+}
+
+#[test]
+fn the_main_button_of_an_error_can_help() {
+    for (workaround, main) in [
+        ("Widen the column, then `resume-task`. See `dmctl show-refused-row t`.", Some("show-refused-row")),
+        ("Remove the cause and resume, or use `binlog skip` or `binlog replace`.", Some("binlog replace")),
+        ("Alter the table, then run `binlog skip`.", Some("binlog skip")),
+        ("Run `validation repair`.", Some("validation repair --all")),
+        ("GRANT it, then `resume-task`.", None),
+        ("`resume-task` executes it again; `binlog skip` leaves it out.", None),
+    ] {
+        let message = "startLocation: [position: (bin.000007, 812), gtid-set: ], origin SQL: [ALTER]: refused".into();
+        let errors = vec![pb::ProcessError { message, workaround: workaround.into(), ..Default::default() }];
+        let result = Some(pb::ProcessResult { errors, ..Default::default() });
+        let status = response(vec![pb::SubTaskStatus { result, resumes_in_seconds: -1, ..running("t", 0) }]);
+        let problems = Problem::all(&Task::all(&status)[0]);
+        assert_eq!(problems[0].main_action().map(|it| it.verb.name), main, "{workaround}");
+    }
+}
+
+#[test]
+fn a_week_of_merged_samples_is_one_line_with_dates() {
+    let span_ms = 86_400_000;
+    let sample =
+        |day: i64| pb::LagSample { time_ms: day * span_ms, span_ms, lag_seconds: 8 - day, ..Default::default() };
+    let series = vec![pb::LagSeries { samples: (1..=7).map(sample).collect(), ..Default::default() }];
+    let (timeline, now_ms) = (pb::GetTimelineResponse { series, ..Default::default() }, 7 * span_ms);
+    let chart = Chart::new(Measure::Lag, &timeline, now_ms, Chart::whole_span_ms(&timeline, now_ms));
+    let svg = chart.render("Lag", &[]).into_string();
+    assert_eq!(svg.matches("class=\"curve\"").count(), 1);
+    assert!(svg.contains("peak 7s") && svg.contains("Jan 5"));
 }

@@ -3,14 +3,16 @@
 pub(crate) mod chart;
 pub mod form;
 pub mod listing;
+mod prose;
 
 use dm_proto::{error_text, pb};
 use maud::{Markup, Render, html};
 
+pub use self::prose::prose;
 use crate::{
-    action::Action,
-    format,
+    action::{Action, verbs::STOP},
     frame::{Fetched, Frame},
+    manual,
     url::Url,
 };
 
@@ -122,10 +124,22 @@ fn copy_button() -> Markup {
 
 /// The button of an action; nothing if the caller cannot execute it now.
 pub fn button(frame: &Frame, action: &Action) -> Markup {
+    styled_button(frame, action, false)
+}
+
+/// As [`button`], for the action that helps most.
+pub fn main_button(frame: &Frame, action: &Action) -> Markup {
+    styled_button(frame, action, true)
+}
+
+fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Markup {
+    let (verb, line) = (action.verb, action.command_line());
     html! {
         @if frame.offers(action) {
-            a.button href=(action.url()) data-action=(action.verb.name) title=(action.command_line()) {
-                (action.verb.label)
+            @if action.only_reads() {
+                button.button.primary[is_main] form="read" formaction=(action.url()) data-action=(verb.name) title=(line) { (verb.label) }
+            } @else {
+                a.button.primary[is_main].danger[verb.name == STOP.name] href=(action.url()) data-action=(verb.name) title=(line) { (verb.label) }
             }
         }
     }
@@ -133,33 +147,12 @@ pub fn button(frame: &Frame, action: &Action) -> Markup {
 
 /// Actions as buttons, each beside its dmctl command.
 pub fn fixes(frame: &Frame, actions: &[Action]) -> Markup {
-    html! {
-        div.fixes { @for action in actions { div { (button(frame, action)) (command(&action.command_line())) } } }
-    }
+    html! { div.fixes { @for action in actions { (fix(button(frame, action), action)) } } }
 }
 
-/// A message of the API, with its backticked parts as code.
-pub fn prose(text: &str) -> Markup {
-    let text = format::sentence(text);
-    // Quotes mean SQL or a shell command, which must stay exact.
-    if text.matches('`').count() % 2 == 1 || text.contains("``") || text.contains(" '") {
-        return html! { (text) };
-    }
-    // Plain and backticked parts alternate. A backticked statement can contain backticked names.
-    let (mut parts, mut part, mut depth) = (Vec::new(), String::new(), 0);
-    for character in text.replace("`.`", ".").replace("`@`", "@").chars() {
-        if character != '`' {
-            part.push(character);
-            continue;
-        }
-        let opens = depth == 0 || (depth == 1 && part.ends_with([' ', '(', ',']));
-        if depth == 0 || (depth == 1 && !opens) {
-            parts.push(std::mem::take(&mut part));
-        }
-        depth += if opens { 1 } else { -1 };
-    }
-    parts.push(part);
-    html! { @for (idx, part) in parts.iter().enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
+/// One row of a `div.fixes`.
+pub(crate) fn fix(button: Markup, action: &Action) -> Markup {
+    html! { div { (button) (command(&action.command_line())) } }
 }
 
 /// An error in DM's text form, or any other message, as a notice.
@@ -173,7 +166,7 @@ pub fn error(error: &pb::ProcessError) -> Markup {
     html! {
         p.message {
             (prose(parts.message))
-            @if error.err_code != 0 { " " span.tag data-error=(error.err_code) { "Error " (error.err_code) } }
+            @if error.err_code != 0 { " " (manual::error_code(error.err_code)) }
         }
         dl.facts {
             @for (label, text) in [("Cause", parts.cause), ("Statement", parts.statement), ("Position", parts.position)] {

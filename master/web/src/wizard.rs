@@ -7,14 +7,16 @@ mod review;
 mod routes;
 mod tables;
 
-use dm_migration::draft::{Draft, Login, reworded};
+use dm_migration::draft::{Draft, Login, Table, reworded};
 use dm_model::error::Report;
 use maud::{Markup, html};
 
-pub use self::review::{Finding, Review};
+pub use self::review::{Finding, Review, Severity};
 use crate::{
+    format,
     frame::Frame,
     layout::{self, Kind},
+    manual,
     ui::{self, Tone},
     url::{Params, Url},
 };
@@ -26,6 +28,12 @@ const STEPS: [(Step, &str, &str); 5] = [
     (Step::Routes, "routes", "Routes"),
     (Step::Review, "review", "Review"),
     (Step::Started, "started", "Start"),
+];
+/// The pages of the manual that every step links to.
+const READING: [(&str, &str); 3] = [
+    ("operations/migrate.md", "Migrate a production database"),
+    ("operations/grants.md", "Privileges"),
+    ("operations/shard-merge.md", "Merge shards"),
 ];
 /// The address of the page that waits for a job, and then redirects to its result.
 const WAIT: &str = "wait";
@@ -114,6 +122,7 @@ impl Wizard {
                 (progress(step))
                 @if let Some(error) = self.error.as_ref().filter(|_| step == self.submitted) { (refusal(error)) }
                 (content)
+                p.muted { "In the manual: " @for (idx, (path, title)) in READING.iter().enumerate() { @if idx > 0 { " · " } (manual::link(path, title)) } }
             }
         };
         Ok(layout::document(frame, kind, &format!("{} · New migration", STEPS[step as usize].2), body))
@@ -188,6 +197,15 @@ fn waiting(job: Job) -> Markup {
         Job::Start => "Starting the task…",
     };
     html! { div.card { (ui::empty(title, "This page continues by itself. Thousands of tables can take minutes.")) } }
+}
+
+/// For example `3 tables, about 1,200 rows and 1.5 MiB`, by the sources' statistics.
+fn total<'a>(tables: impl Iterator<Item = &'a Table>) -> String {
+    let (n_tables, n_rows, size_bytes) = tables.fold((0_usize, 0_u64, 0_u64), |sum, it| {
+        (sum.0 + 1, sum.1.saturating_add(it.n_rows), sum.2.saturating_add(it.size_bytes))
+    });
+    let size = format::bytes(size_bytes.try_into().unwrap_or(-1));
+    format!("{}, about {} and {size}", format::plural(n_tables, "table"), format::plural(n_rows, "row"))
 }
 
 fn refusal(error: &Report) -> Markup {

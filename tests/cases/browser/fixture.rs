@@ -59,12 +59,20 @@ impl Fixture {
     }
 
     /// Migrates the databases that begin with `name` into the database `name`, and waits until the page shows `state`.
+    /// The task `analytics` copies slowly, in short rounds.
     pub(crate) async fn start_task(&self, name: &str, sources: &[&str], state: &str) -> Result<()> {
         let mut file = config_text::task_head(name, "all", &config_text::database(self.target.port()));
+        let (throttle, dump) = if name == "analytics" {
+            ("throttle: {copy-rows-per-second: 100}\n", "max-view-age: 8s")
+        } else {
+            ("", "")
+        };
+        file += throttle;
         file += if sources.len() > 1 { "shard-mode: pessimistic\nmysql-instances:\n" } else { "mysql-instances:\n" };
         for id in sources {
-            file +=
-                &format!("  - {{source-id: {id}, block-allow-list: b, route-rules: [r], validator-config-name: v}}\n");
+            file += &format!(
+                "  - {{source-id: {id}, block-allow-list: b, route-rules: [r], validator-config-name: v, mydumper: {{{dump}}}}}\n"
+            );
         }
         file += &format!(
             "block-allow-list: {{b: {{do-dbs: ['{name}*']}}}}\nvalidators: {{v: {{mode: full, budget: 100%}}}}\n\

@@ -14,10 +14,12 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
     page.open("").await?;
     it.start_task("shop", &SOURCES, "Replicating").await?;
     page.follow("[data-task=shop] a").await?;
+    page.text("[data-node=source] [title^='shop_03 and 1 more on MariaDB']").await?;
+    page.text("[data-node=target] [title^='shop on MariaDB']").await?;
     page.follow("[data-tab=shards]").await?;
-    let ddls = [1, 2, 3, 4].map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
+    let ddls = [1, 2].map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
     let ddls = ddls.each_ref().map(String::as_str);
-    it.sources[0].execute(&ddls[..2]).await?;
+    it.sources[0].execute(&ddls).await?;
     page.text("[data-shard*=shop_02] [data-cell=waiting]").await?;
     page.text("[data-shard*=shop_04] [data-cell=awaited]").await?;
     let locks = it.dmctl("shard-ddl-lock").await?["locks"].take();
@@ -25,7 +27,8 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
     assert_eq!(page.all("tr:has([data-cell=waiting])", "dataset.shard").await?, strings(&locks[0]["arrived"], ""));
     page.audit("shard-ddl").await?;
 
-    it.sources[1].execute(&ddls[2..]).await?;
+    let offered = page.text("[data-missing] [data-code]").await?;
+    it.sources[1].execute(&Vec::from_iter(offered.lines())).await?;
     page.text("[data-empty]").await?;
     it.until_rows("shop.orders WHERE `<xss>` = 'open'", 1000).await?;
     it.page.finish().await
@@ -40,6 +43,7 @@ async fn an_error_is_fixed_a_row_is_repaired_and_the_leader_changes() -> Result<
     it.start_task("billing", &SOURCES[..1], "Replicating").await?;
     Box::pin(skip_ddl(&it)).await?;
     Box::pin(repair(&it)).await?;
+    Box::pin(show_refused_row(&it)).await?;
     Box::pin(transfer_leader(&mut it)).await?;
 
     it.page.follow("nav [href$=history]").await?;
@@ -59,6 +63,11 @@ async fn skip_ddl(it: &Fixture) -> Result<()> {
     it.sources[0].execute(&[ADD_KEY, "DELETE FROM billing.invoices WHERE id = 1"]).await?;
     let shown = page.text("[data-problem=Error] [data-error]").await?;
     assert_eq!(shown, format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"]));
+    page.audit("refused-ddl").await?;
+    page.follow("[data-action='binlog replace']").await?;
+    ensure!(page.text("textarea").await?.contains("one_each"));
+    page.audit("replace").await?;
+    page.open("task?name=billing").await?;
     page.follow("[data-action='binlog skip']").await?;
     ensure!(page.text("[data-statement]").await?.contains("one_each"));
     assert_eq!(it.subtask("billing").await?["stage"], "Paused");
@@ -74,10 +83,28 @@ async fn repair(it: &Fixture) -> Result<()> {
     let listed = it.dmctl("validation show-error billing").await?["error"].take();
     assert_eq!(page.all("[data-difference]", "dataset.difference").await?, strings(&listed, "/id"));
     ensure!(shown.contains("<xss>") && shown.contains(&strings(&listed, "/key")[0]), "{shown}");
+    assert_eq!(page.all("[data-column] > *", "textContent").await?, ["amount", "49", "14", "note", "open", "<xss>"]);
     page.follow("[data-action='validation repair']").await?;
     confirm(page, "repair").await?;
     it.until_rows("billing.invoices WHERE note = 'open'", 99).await?;
     it.target.execute(&[ADD_KEY]).await
+}
+
+/// The main button shows the row at once.
+async fn show_refused_row(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    page.open("task?name=billing").await?;
+    it.target.execute(&["ALTER TABLE billing.invoices MODIFY note VARCHAR(4)"]).await?;
+    it.sources[0].execute(&["INSERT INTO billing.invoices VALUES (500, 5000, 'overdue')"]).await?;
+    assert_eq!(page.text("[data-problem=Error] .primary").await?, "Show refused row");
+    page.audit("refused-row").await?;
+    page.follow("[data-problem=Error] .primary").await?;
+    ensure!(page.text("[data-details]").await?.contains("overdue"));
+    page.audit("row").await?;
+    it.target.execute(&["ALTER TABLE billing.invoices MODIFY note VARCHAR(200)"]).await?;
+    // On a busy machine, the answer may come before the worker has resumed.
+    it.cluster.dmctl().json(&["resume-task", "billing"]).await?;
+    it.until_rows("billing.invoices", 100).await
 }
 
 async fn transfer_leader(it: &mut Fixture) -> Result<()> {

@@ -14,7 +14,7 @@ use crate::chromium::{Chromium, LIMIT};
 pub(crate) const SECRET: &str = "s3cret";
 /// Colour schemes and widths. Tests continue in the last one.
 const LOOKS: [(&str, u32); 2] = [("dark", 360), ("light", 1280)];
-pub(crate) const OTHER_LOOKS: [(&str, u32); 2] = [("light", 360), ("dark", 1600)];
+pub(crate) const OTHER_LOOKS: [(&str, u32); 2] = [("light", 390), ("dark", 1600)];
 
 pub(crate) struct Page {
     chromium: Mutex<Chromium>,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{gate::Gate, writer::Writer};
+use dm_tests::writer::Writer;
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -12,10 +12,11 @@ use crate::{
 };
 
 /// Name, address, and an element that shows that the data has arrived.
-const SCREENS: [(&str, &str, &str); 11] = [
+const SCREENS: [(&str, &str, &str); 13] = [
     ("overview", "", "[data-problem]"),
     ("task", "task?name=inventory", "[data-chart]"),
     ("error", "task?name=billing", "[data-workaround]"),
+    ("rounds", "task?name=analytics", "#stages:has(progress) [data-stat=Lag]"),
     ("copy", "task?name=analytics&tab=tables", "[data-table] progress"),
     ("shards", "task?name=shop&tab=shards", "[data-cell=waiting]"),
     ("differences", "task?name=crm&tab=differences", "[data-difference]"),
@@ -24,6 +25,7 @@ const SCREENS: [(&str, &str, &str); 11] = [
     ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not checked']"),
     ("config", "task?name=shop&tab=config", "[data-code]"),
     ("cluster", "cluster", "[data-worker]"),
+    ("manual", "manual/operations/grants.md", ".manual pre"),
 ];
 
 /// The target lacks the FULLTEXT index, and compares `note` as binary.
@@ -42,7 +44,7 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
     let writer = Box::pin(replicate(&it)).await?;
     // The following updates must keep the focus.
     page.evaluate("document.getElementById('search').focus()").await?;
-    let _gate = Box::pin(cause_problems(&it)).await?;
+    Box::pin(cause_problems(&it)).await?;
     assert_eq!(page.evaluate("document.activeElement.id").await?, "search");
     let mut tasks = page.all("[data-task]", "dataset.task").await?;
     ensure!(tasks[..3] == ["billing", "crm", "shop"], "{tasks:?}");
@@ -55,6 +57,8 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
     for (name, path, element) in SCREENS {
         page.open(path).await?;
         page.text(element).await?;
+        let text = page.text("main").await?;
+        ensure!(name != "rounds" || text.matches(" left").count() == 1, "{text}");
         page.audit_in(name, &OTHER_LOOKS).await?;
         page.audit(name).await?;
     }
@@ -83,12 +87,11 @@ async fn replicate(it: &Fixture) -> Result<Writer> {
     }))
 }
 
-/// The copy stays unfinished while the gate exists.
-async fn cause_problems(it: &Fixture) -> Result<Gate> {
-    for (table, n_rows) in [("campaigns", 4000), ("events", 9000), ("sessions", 12_000)] {
+/// The copy would take longer than the test may.
+async fn cause_problems(it: &Fixture) -> Result<()> {
+    for (table, n_rows) in [("campaigns", 4000), ("events", 9000), ("sessions", 90_000)] {
         create_table(&it.sources[1], "analytics", table, 1, n_rows).await?;
     }
-    let gate = Gate::close_to_table(&it.target, "analytics", "events").await?;
     it.start_task("analytics", &SOURCES[1..], "Copying").await?;
     for shard in 0..3_usize {
         let ddl = format!("ALTER TABLE shop_0{}.orders CHANGE note remark VARCHAR(200)", shard + 1);
@@ -106,6 +109,5 @@ async fn cause_problems(it: &Fixture) -> Result<Gate> {
     it.until_state("shop", "Shard DDL").await?;
     it.target.execute(&["ALTER TABLE billing.invoices ADD remark TEXT"]).await?;
     it.sources[0].execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"]).await?;
-    it.until_state("billing", "Error").await?;
-    Ok(gate)
+    it.until_state("billing", "Error").await
 }

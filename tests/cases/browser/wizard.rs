@@ -27,7 +27,7 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     enter(page, "target", &it.target, PASSWORD).await?;
     page.follow(NEXT).await?;
     page.text("#source2 [data-error='60852']").await?;
-    page.click("#target summary").await?;
+    page.click("#target details:last-child summary").await?;
     page.audit("wizard-connect").await?;
     page.fill("source2-password", &[PASSWORD]).await?;
     page.follow("[name=source2-password]").await?;
@@ -41,12 +41,14 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     page.follow(NEXT).await?;
     ensure!(page.text(".choice").await?.starts_with("Merge shop_01.* … shop_04.* into shop.*"));
     page.click(".choice").await?;
+    page.click("label:has([name=shard-keys])").await?;
     page.audit("wizard-routes").await?;
     page.follow(NEXT).await?;
 
     let fix = page.text("[data-finding=Error] [data-code]").await?;
     assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop.orders"]);
     ensure!(page.all(NEXT, "id").await?.is_empty());
+    ensure!(page.text("[data-total]").await?.starts_with("4 tables, about "));
     page.audit("wizard-review").await?;
     it.sources[1].execute_as_root(&[fix.as_str()]).await?;
     page.follow("[value=check]").await?;
@@ -60,7 +62,7 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     it.until_state("shop", "Replicating").await?;
     assert_eq!(it.subtask("shop").await?["stage"], "Running");
     it.sources[1].execute(&["INSERT INTO shop_04.orders VALUES (1, 1, 'new')"]).await?;
-    it.until_rows("shop.orders", 1001).await?;
+    it.until_rows("shop.orders WHERE shard LIKE 'shop-_:shop_0_'", 1001).await?;
     it.until_rows("information_schema.tables WHERE table_schema LIKE 'shop%'", 1).await?;
     let audit = it.dmctl("audit").await?;
     assert_eq!(strings(&audit["records"], "/interface"), ["console", "console"]);
@@ -117,6 +119,24 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
 }
 
 #[tokio::test]
+async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_cutover() -> Result<()> {
+    let it = Box::pin(Fixture::start(1)).await?;
+    let page = &it.page;
+    connect(&it).await?;
+    page.click("[data-pick=shop_01] label").await?;
+    page.follow(NEXT).await?;
+    page.follow(NEXT).await?;
+    page.text("[value=start]").await?;
+    ensure!(page.all("[data-finding] [data-code]", "textContent").await?.concat().contains("CREATE USER"));
+    page.audit("wizard-grants").await?;
+    page.follow("[value=start]").await?;
+    it.until_rows("shop_01.orders", 250).await?;
+    it.sources[0].execute(&["INSERT INTO shop_01.orders VALUES (1, 1, 'new')"]).await?;
+    it.until_rows("shop_01.orders", 251).await?;
+    it.page.finish().await
+}
+
+#[tokio::test]
 async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let page = &it.page;
@@ -166,7 +186,7 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
     let page = &it.page;
     page.open("new").await?;
     enter(page, "source1", &it.sources[0], "s3cret").await?;
-    page.click("#source1 summary").await?;
+    page.click("#source1 details:last-child summary").await?;
     page.fill("source1-ca", &[std::fs::read_to_string(authority.ca())?.as_str()]).await?;
     page.fill("target-address", &[format!("127.0.0.1:{}", it.target.port()).as_str(), "dm", Server::DM_PASSWORD])
         .await?;
@@ -194,11 +214,13 @@ async fn enter(page: &Page, role: &str, server: &Server, password: &str) -> Resu
     page.fill(&format!("{role}-address"), &[format!("127.0.0.1:{}", server.port()).as_str(), "app", password]).await
 }
 
-/// Completes the first step with the first source.
+/// Completes the first step with the first source, and only the privileges that the page names.
 async fn connect(it: &Fixture) -> Result<()> {
     it.page.open("new").await?;
     for (role, server) in [("source1", &it.sources[0]), ("target", &it.target)] {
-        create_user(server, "ALL").await?;
+        create_user(server, "USAGE").await?;
+        let grant = it.page.text(&format!("#{role} [data-grants] [data-code]")).await?.replace("'dm'", "app");
+        server.execute_as_root(&[grant.as_str()]).await?;
         enter(&it.page, role, server, PASSWORD).await?;
     }
     it.page.follow(NEXT).await?;

@@ -1,4 +1,4 @@
-//! Each button leads to a confirmation, and only the confirmation changes something.
+//! Each button that changes something leads to a confirmation, and only the confirmation does it.
 
 use anyhow::{Result, ensure};
 
@@ -54,6 +54,7 @@ async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> 
     // An outdated confirmation must not skip the second statement.
     client.submit(&skip, "data-confirm", &[]).await?;
     let form = client.click(&second, "binlog replace").await?;
+    form.expect(&["(8))</textarea>"])?;
     let typed = [("statements", "ALTER TABLE app.`<xss>`\r\nADD INDEX replaced (v(8))")];
     client.confirm(&client.submit(&form, "data-review", &typed).await?).await?;
     let replaced =

@@ -47,7 +47,11 @@ impl Client {
 
     /// Follows the first button of a dmctl command.
     pub(crate) async fn click(&self, page: &Page, verb: &str) -> Result<Page> {
-        self.get(&page.link(&format!("data-action=\"{verb}\""))?).await
+        let button = format!("data-action=\"{verb}\"");
+        match page.html.split('<').find(|tag| tag.contains(&button)).and_then(|tag| attribute(tag, "formaction")) {
+            Some(path) => self.post(&path, &[]).await,
+            None => self.get(&page.link(&button)?).await,
+        }
     }
 
     /// Submits the form that has the button with the attribute `button`, with its hidden fields and `typed`.

@@ -55,7 +55,7 @@ async fn with_findings(it: &Fixture) -> Result<()> {
     it.target.execute(&["ALTER TABLE app.`<xss>` DROP INDEX words, MODIFY v TEXT BINARY"]).await?;
     let report = check(it, &["--log", "all.txt"], 1).await?;
     ensure!(["hush-1", "hush-2"].iter().all(|value| report["findings"].to_string().contains(value)), "{report:#}");
-    it.client.execute(&tab("statements"), "check-statements").await?;
+    it.client.click(&it.client.get(&tab("statements")).await?, "check-statements").await?.expect(&["data-done"])?;
     let page = it.client.until(&tab("statements"), "data-statements=\"Findings\"").await?;
     page.expect(&["data-effect=\"refused\"", "data-effect=\"different answer\"", "hush-1", "hush-2"])?;
     assert_eq!(item(it, &["--dry-run", "--accept", "statements"]).await?["state"], "accepted");

@@ -41,7 +41,14 @@ pub(crate) async fn show(
         while let Some(page) = records.next_page(&mut selection).await? {
             for it in &page {
                 let (src_data, dst_data) = (row_text(&it.difference.source_row), row_text(&it.difference.target_row));
-                listing.push(pb::ValidationError { src_data, dst_data, ..describe(&records.config.id.source, it) });
+                let row = std::cmp::max_by_key(&it.difference.source_row, &it.difference.target_row, |row| row.len());
+                let data_columns = row.iter().map(|cell| cell.column.clone()).collect();
+                listing.push(pb::ValidationError {
+                    src_data,
+                    dst_data,
+                    data_columns,
+                    ..describe(&records.config.id.source, it)
+                });
             }
         }
     }

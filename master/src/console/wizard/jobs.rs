@@ -12,7 +12,7 @@ use dm_precheck::{Check, CheckState, FindingLimits};
 use dm_preflight::{Passed, Server, Servers};
 use dm_proto::pb::{self, SourceOp, master_server::Master};
 use dm_rules::block_allow::BlockAllowList;
-use dm_web::wizard::{Finding, Job, Review, Wizard};
+use dm_web::wizard::{Finding, Job, Review, Severity, Wizard};
 use futures::future::join_all;
 
 use crate::{console::visit::Visit, context::Context, error::Error, jobs::Dumps};
@@ -92,10 +92,20 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
     let migration = plan(context, draft)?;
     let mut review = Review::new(draft, &migration, &context.cluster.client_addresses().join(","))?;
     review.findings = match Box::pin(preflight(context, draft, migration)).await {
-        Ok(files) => Box::pin(check(context, &files)).await.unwrap_or_else(|error| vec![Finding::parse(&error.text())]),
+        Ok((files, grants)) => {
+            let found =
+                Box::pin(check(context, &files)).await.unwrap_or_else(|error| vec![Finding::parse(&error.text())]);
+            let text = "the copy can start, but later steps such as the cutover need more privileges";
+            let later = (!grants.is_empty()).then(|| Finding {
+                severity: Severity::Warning,
+                fix: grants,
+                ..Finding::parse(text)
+            });
+            found.into_iter().chain(later).collect()
+        }
         Err(error) => vec![error.into()],
     };
-    review.findings.sort_by_key(|finding| !finding.is_error);
+    review.findings.sort_by_key(|finding| finding.severity);
     Ok(review)
 }
 
@@ -111,8 +121,8 @@ fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
     Ok(migration)
 }
 
-/// Returns the files for the cluster if the migration can begin with a new copy.
-async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -> Result<Files, Report> {
+/// Returns the files for the cluster if the migration can begin with a new copy, and [`Passed::grants`].
+async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -> Result<(Files, String), Report> {
     let mut sources = log_in_all(context, draft).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let target = sources.pop().expect("invariant: the last login is that of the target");
     let mut selected: Vec<Vec<TableName>> = Vec::new();
@@ -121,10 +131,10 @@ async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -
         let tables = server.tables().await?;
         selected.push(tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect());
     }
-    let Passed { has_checkpoint, .. } =
+    let Passed { has_checkpoint, grants } =
         dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume).await?;
     decide(&migration, Intent::Resume, History { task: None, has_checkpoint, is_own_cluster: false })?;
-    Ok(draft.files(&migration))
+    Ok((draft.files(&migration), grants))
 }
 
 /// The precheck of `check-task`, for sources that the cluster does not have yet.
@@ -138,13 +148,13 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
         &task,
         &subtasks,
         &warnings,
-        FindingLimits::default(),
+        FindingLimits::of(50, 50),
         dm_precheck::Checkpoints::Kept,
         &context.prechecks,
         &Dumps { context, task_yaml: &files.task },
     )
     .await?;
-    Ok(result.checks().iter().flat_map(findings).collect())
+    Ok(result.shown().iter().flat_map(findings).collect())
 }
 
 fn findings(check: &Check) -> Vec<Finding> {
@@ -154,7 +164,12 @@ fn findings(check: &Check) -> Vec<Finding> {
         parts.retain(|part| !part.is_empty());
         let fix = if it.instruction.is_empty() { check.instruction } else { it.instruction.as_str() };
         let fix = fix.replacen(" run: ", " run:\n", 1);
-        Finding { is_error: it.severity == CheckState::Fail, code: 0, text: parts.join(": "), fix }
+        let severity = match it.severity {
+            CheckState::Fail => Severity::Error,
+            CheckState::Warn => Severity::Warning,
+            CheckState::Success => Severity::Note,
+        };
+        Finding { severity, code: 0, text: parts.join(": "), fix }
     };
     check.findings.iter().map(convert).collect()
 }
@@ -162,7 +177,7 @@ fn findings(check: &Check) -> Vec<Finding> {
 /// Checks again, because the review may be hours old. If the task is refused, its sources are removed.
 async fn start(visit: &Visit, draft: &Draft) -> Result<(), Finding> {
     let migration = plan(visit.context(), draft)?;
-    let Files { sources, task } = Box::pin(preflight(visit.context(), draft, migration)).await?;
+    let (Files { sources, task }, _) = Box::pin(preflight(visit.context(), draft, migration)).await?;
     operate_sources(visit, SourceOp::StartSource, sources.clone()).await?;
     // The empty plan never adopts a checkpoint of the original DM.
     let request = pb::StartTaskRequest { task, shown_plan: Some(String::new()), ..Default::default() };

@@ -88,11 +88,20 @@ impl From<pb::ThrottleResponse> for Outcome {
 impl From<pb::ShowRefusedRowsResponse> for Outcome {
     fn from(response: pb::ShowRefusedRowsResponse) -> Self {
         let list = |values: &[pb::RefusedValue]| {
-            values.iter().map(|it| format!("{} = {}", it.column, it.value)).collect::<Vec<_>>().join(", ")
+            values
+                .iter()
+                .map(|it| format!("{} = {}", it.column.trim_matches('`'), it.value))
+                .collect::<Vec<_>>()
+                .join(", ")
         };
         let rows = response.rows.iter().map(|it| {
             let (key, values) = (list(&it.key), list(&it.values));
-            format!("{} in {}: {}\nKey: {key}\nValues: {values}", it.operation, it.target_table, it.error)
+            format!(
+                "{} in {}: {}\nKey: {key}\nValues: {values}",
+                it.operation,
+                format::table(&it.target_table),
+                it.error
+            )
         });
         let none = response.rows.is_empty().then(|| "No worker has a refused row of this task.".to_owned());
         Self::new(response.result, response.msg).with_details(rows.chain(none))

@@ -4,7 +4,7 @@ use dm_proto::{error_text::Parts, pb};
 use maud::{Markup, html};
 
 use crate::{
-    action::{Action, Outcome},
+    action::{Action, Outcome, verbs},
     format,
     frame::Frame,
     layout::{self, Kind},
@@ -33,12 +33,14 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
         !asked.contains(&name) && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
     };
     let url = action.url();
+    let draft = statement.filter(|_| action.verb.name == verbs::REPLACE.name && !action.has("statements"));
+    let value = |name: &str| draft.filter(|_| name == "statements").unwrap_or(action.get(name));
     let body = html! {
         form.card.pad.stack action=(Url::new("action")) {
             (form::hidden(url.params.iter().filter(|(name, _)| is_kept(name))))
             p { (action.verb.effect) }
             (subject(action, statement))
-            @for name in &asked { (input(name, action.get(name), workers)) }
+            @for name in &asked { (input(name, value(name), workers)) }
             @for row in Vec::from_iter(action.verb.inputs()).chunks(2) {
                 div.fields { @for name in row { (limit_input(name, action.get(name))) } }
             }
@@ -60,7 +62,7 @@ pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview:
             h2 { "What will happen" }
             p data-effect { (verb.effect) }
             ul.lines { @for (_, text) in choices(action).filter(|(name, _)| action.has(name)) { li { (text) } } }
-            @if let Some(preview) = preview { (details(preview)) }
+            @if let Some(preview) = preview { (details(action, preview)) }
             @if !verb.risk.is_empty() { (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } })) }
             @if !(frame.allows)(&action.request()) { (ui::notice(Tone::Bad, "Your role does not allow this command.")) }
             h2 { "The same in a terminal" }
@@ -81,7 +83,7 @@ pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
     let body = html! {
         div.card.pad.stack data-done=[is_success.then_some(action.verb.name)] {
             (ui::command(&action.command_line()))
-            (details(outcome))
+            (details(action, outcome))
             div.buttons {
                 @if is_success {
                     a.button.primary href=(action.destination()) data-continue { "Continue" }
@@ -122,7 +124,7 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
     html! {
         dl.facts {
             @for name in action.verb.arguments.iter().chain(action.verb.options).filter(|it| action.has(it)) {
-                dt { (label(name)) } dd.mono { (action.get(name)) }
+                dt { (label(name)) } dd.mono { @if *name == "lock" { (action.get(name).replace('`', "")) } @else { (format::table(action.get(name))) } }
             }
             @if let Some(statement) = statement { dt { "Statement" } dd.mono data-statement { (statement) } }
         }
@@ -156,11 +158,14 @@ fn limit_input(name: &str, value: &str) -> Markup {
     form::field(&format::sentence(&name.replace('-', " ")), hint, html! { input name=(name) value=(value); })
 }
 
-fn details(outcome: &Outcome) -> Markup {
+fn details(action: &Action, outcome: &Outcome) -> Markup {
     html! {
         @for error in &outcome.errors { (ui::failure(error)) }
         ul.lines data-details {
-            @for line in outcome.details.iter().take(MAX_DETAILS) { li { (line) } }
+            @for line in outcome.details.iter().take(MAX_DETAILS) {
+                // Row values must stay exact.
+                @if action.verb.name == verbs::SHOW_ROW.name { li.mono { (line) } } @else { li { (ui::prose(line)) } }
+            }
             @if outcome.details.len() > MAX_DETAILS { li { "… and " (format::count(outcome.details.len() - MAX_DETAILS)) " more" } }
         }
     }

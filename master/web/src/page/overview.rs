@@ -108,10 +108,13 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
                         p.message { (ui::prose(parts.message)) }
                         p.muted { (ui::prose(&problem.error.workaround)) }
                     }
-                    @if let Some(first) = problem.actions.get(..1) {
-                        (ui::fixes(frame, first))
-                    } @else if let Some((text, url)) = &problem.link {
-                        div.fixes { div { a.button href=(url) { (text) } } }
+                    div.fixes {
+                        @if let Some(it) = problem.main_action() {
+                            (ui::fix(ui::button(frame, it), it))
+                        } @else {
+                            @let (text, url) = problem.link.clone().unwrap_or(("Show what to do", Url::task(task.name, "")));
+                            div { a.button href=(url) { (text) } }
+                        }
                     }
                 }
             }

@@ -10,7 +10,10 @@ mod summary;
 pub mod tables;
 mod timeline;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_model::shell_word;
 use dm_proto::pb;
@@ -18,7 +21,7 @@ use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::{count, duration, plural},
+    format::{count, duration, plural, some_of},
     frame::{Fetched, Frame},
     layout::{self, Kind},
     status::{Look, Subtask, Task, cutover::Cutover},
@@ -40,6 +43,38 @@ pub struct Setup {
     pub target: String,
     /// `host:port` by source ID.
     pub sources: BTreeMap<String, String>,
+    pub servers: Arc<Servers>,
+}
+
+/// Those of a task's servers that have answered the master.
+#[derive(Debug, Clone, Default)]
+pub struct Servers {
+    /// By source ID.
+    pub sources: BTreeMap<String, Server>,
+    pub target: Option<Server>,
+}
+
+/// A server as people know it.
+#[derive(Debug, Clone)]
+pub struct Server {
+    /// For example `MySQL 8.4.2`.
+    pub product: String,
+    /// Those that the task migrates.
+    pub databases: BTreeSet<String>,
+}
+
+/// For example `shop on MySQL 8.4.2`; `fallback` if no server is known.
+fn name_of<'a>(servers: impl IntoIterator<Item = &'a Server>, fallback: &str) -> String {
+    let (mut products, mut databases) = (BTreeSet::new(), BTreeSet::new());
+    for server in servers {
+        products.insert(server.product.as_str());
+        databases.extend(server.databases.iter().map(String::as_str));
+    }
+    match Vec::from_iter(products).join(", ") {
+        products if products.is_empty() => fallback.to_owned(),
+        products if databases.is_empty() => products,
+        products => format!("{} on {products}", some_of(databases.into_iter())),
+    }
 }
 
 /// What has happened to a task.
@@ -100,11 +135,14 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
 }
 
 fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
+    let from = name_of(setup.servers.sources.values(), &some_of(setup.sources.keys().map(String::as_str)));
+    let to = name_of(&setup.servers.target, &setup.target);
     layout::heading(
         html! { bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " " (task.state().badge()) },
         html! {
-            @if let [only] = task.subtasks.as_slice() { (only.source.source) } @else { (plural(task.subtasks.len(), "source")) }
-            " → " (setup.target)
+            (from)
+            @if task.subtasks.len() > 1 { " (" (plural(task.subtasks.len(), "source")) ")" }
+            " → " (to) @if from == to { " at " (setup.target) }
             @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (duration(seconds)) " ago" } }
         },
         buttons,
@@ -114,7 +152,8 @@ fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
 fn buttons(frame: &Frame, task: &Task) -> Markup {
     let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
     html! {
-        @if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
+        @if task.is_paused() { (ui::main_button(frame, &Action::on_task(&verbs::RESUME, task.name))) }
+        @else if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
         @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
         @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) { (button(&verbs::THROTTLE)) }
         (button(&verbs::STOP))

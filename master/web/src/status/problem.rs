@@ -28,6 +28,9 @@ static SUGGESTIBLE: [&Verb; 12] = [
     &STOP,
 ];
 
+/// They show or remove the cause of an error, so they come first wherever its workaround names them.
+static PREFERRED: [&Verb; 3] = [&SHOW_ROW, &REPAIR, &REPLACE];
+
 pub(crate) struct Problem<'a> {
     pub(crate) state: State,
     /// Empty for a problem of the whole task.
@@ -49,6 +52,14 @@ impl<'a> Problem<'a> {
         all
     }
 
+    /// The action that can help. After an error that is never Resume, which fails again until a person has removed the
+    /// cause, and never an action that the workaround does not name.
+    pub(crate) fn main_action(&self) -> Option<&Action> {
+        let is_named = |verb: &Verb| self.error.workaround.contains(verb.name.trim_end_matches(" --all"));
+        let helps = |verb: &Verb| verb.name != RESUME.name && is_named(verb);
+        self.actions.first().filter(|it| !matches!(self.state, State::Error | State::Retrying) || helps(it.verb))
+    }
+
     fn new(state: State, message: String, advice: &str) -> Self {
         Self::of_error(state, pb::ProcessError { message, workaround: advice.into(), ..Default::default() }, Vec::new())
     }
@@ -58,8 +69,8 @@ impl<'a> Problem<'a> {
     }
 }
 
-/// The actions that a workaround names, in its order; also `fallback`, and skip and replace for a failed statement.
-/// They take their task, source and table from `scope`.
+/// The actions that a workaround names, [`PREFERRED`] ones first and then in its order; also `fallback`, and skip and
+/// replace for a failed statement. They take their task, source and table from `scope`.
 pub(crate) fn suggested(
     error: &pb::ProcessError,
     scope: &[(&str, &str)],
@@ -72,7 +83,7 @@ pub(crate) fn suggested(
     if !parts.statement.is_empty() {
         verbs.extend([&SKIP, &REPLACE].into_iter().filter(is_unnamed).map(|verb| (usize::MAX, verb)));
     }
-    verbs.sort_by_key(|(at, _)| *at);
+    verbs.sort_by_key(|(at, verb)| (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at));
     // With the position, a click on an outdated page cannot affect a later statement.
     let position = parts.position.trim_matches(['(', ')']).replace(", ", ":");
     let action = |verb: &'static Verb| {
@@ -123,7 +134,10 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
         error.message = error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
         Some(Problem::of_error(State::TableStopped, error, actions))
     });
-    let binlog = subtask.binlog_at_risk().map(|it| Problem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice));
+    let binlog = subtask.binlog_at_risk().map(|it| {
+        let resume = (subtask.is_paused() && subtask.errors().is_empty()).then(|| Action::on_task(&RESUME, scope[0].1));
+        Problem { actions: Vec::from_iter(resume), ..Problem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice) }
+    });
     let problems = errors.chain(binlog).chain(of_validation).chain(tables);
     problems.chain(of_state(subtask)).map(|it| Problem { source, ..it }).collect()
 }
@@ -167,6 +181,6 @@ fn shard_ddl(task: &Task) -> Option<Problem<'static>> {
     let message = format!("shards of {} wait at a DDL", table.target);
     let advice = "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
     let mut problem = Problem::new(State::ShardDdl, message, advice);
-    problem.error.raw_cause.clone_from(&table.reason);
+    problem.error.raw_cause = table.reason.replace('`', "");
     Some(Problem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })
 }

@@ -7,6 +7,8 @@ use super::Tone;
 use crate::format;
 
 const N_STEPS: i64 = 60;
+/// The axis of a longer chart has dates.
+const DATED_SPAN_MS: i64 = 12 * 3_600_000;
 
 /// What a chart shows of a task's sources.
 #[derive(Debug, Clone, Copy)]
@@ -59,8 +61,9 @@ impl Measure {
 
     fn between(self, series: &[pb::LagSeries], after_ms: i64, until_ms: i64) -> Option<i64> {
         let windows = series.iter().filter_map(|series| {
-            let idx = |time_ms| series.samples.partition_point(|sample| sample.time_ms <= time_ms);
-            series.samples.get(idx(after_ms)..idx(until_ms)).filter(|samples| !samples.is_empty())
+            let first_idx = series.samples.partition_point(|it| it.time_ms <= after_ms);
+            let end_idx = series.samples.partition_point(|it| it.time_ms.saturating_sub(it.span_ms) < until_ms);
+            series.samples.get(first_idx..end_idx).filter(|samples| !samples.is_empty())
         });
         match self {
             Self::Lag => windows.flatten().map(|it| it.lag_seconds).max().filter(|lag| *lag >= 0),
@@ -72,6 +75,13 @@ impl Measure {
 }
 
 impl Chart {
+    /// The shortest span of whole minutes that shows all samples.
+    pub(crate) fn whole_span_ms(timeline: &pb::GetTimelineResponse, now_ms: i64) -> i64 {
+        let oldest_ms = timeline.series.iter().filter_map(|it| it.samples.first()).map(|it| it.time_ms).min();
+        let step_seconds = oldest_ms.map_or(0, |it| now_ms - it) / 1000 / (N_STEPS - 1) + 1;
+        step_seconds.max(timeline.interval_ms / 1000).max(1) * 1000 * N_STEPS
+    }
+
     pub(crate) fn new(measure: Measure, timeline: &pb::GetTimelineResponse, now_ms: i64, span_ms: i64) -> Self {
         let step_ms = span_ms / N_STEPS;
         // Aligned steps keep the shape of the line from one update to the next.
@@ -87,7 +97,8 @@ impl Chart {
         let top = self.measure.ceiling(peak.unwrap_or(0));
         let summary = peak.map_or("not measured".to_owned(), |peak| format!("peak {}", self.measure.text(peak)));
         let x = |step: i64| format!("{:.2}%", step as f64 * 100.0 / N_STEPS as f64);
-        let time = |step: i64| format::time(self.start_ms + step * self.step_ms, "%H:%M:%S");
+        let pattern = if self.step_ms * N_STEPS > DATED_SPAN_MS { "%b %-d %H:%M" } else { "%H:%M:%S" };
+        let time = |step: i64| format::time(self.start_ms + step * self.step_ms, pattern);
         html! {
             figure.chart data-chart=(title) {
                 figcaption { (title) span { (summary) } }
@@ -109,7 +120,7 @@ impl Chart {
                     @for event in events.iter().filter(|event| event.time_ms >= self.start_ms) {
                         @let at = x(((event.time_ms - self.start_ms) / self.step_ms).min(N_STEPS));
                         g.mark.(event.tone) {
-                            title { (event.kind) ": " (event.text) }
+                            title { (event.kind) ": " (event.text.replace('`', "")) }
                             line x1=(at) x2=(at) y2="100%" {}
                             circle cx=(at) r="4.5" {}
                         }

@@ -13,6 +13,10 @@ use crate::{
 
 /// Bounds the connections that one form opens.
 const MAX_SOURCES: usize = 64;
+/// Before a login, neither the server's version nor the databases are known. `dm_preflight::grants` is exact.
+const SOURCE_PRIVILEGES: &str = "SELECT, RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT";
+const TARGET_PRIVILEGES: &str =
+    "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, TRIGGER, PROCESS";
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
     ("REQUIRED", "Required"),
@@ -103,6 +107,11 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
                 (field("Password", "", html! {
                     input type="password" name={ (id) "-password" } placeholder=[saved(&login.password.0)] autocomplete="new-password";
                 }))
+            }
+            details open[idx == 0 || idx == n_sources] data-grants {
+                summary { "Privileges" }
+                (ui::code(&format!("GRANT {} ON *.* TO 'dm'@'%';", if idx == n_sources { TARGET_PRIVILEGES } else { SOURCE_PRIVILEGES })))
+                small { "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
             }
             (tls(&id, login))
         }

@@ -8,9 +8,10 @@ use dm_model::{TableName, error::Report, shell_word};
 use dm_proto::error_text;
 use maud::{Markup, html};
 
-use super::{Step, Wizard};
+use super::{Step, Wizard, total};
 use crate::{
     format::{self, count, plural},
+    manual,
     ui::{self, Tone, listing::Listing},
     url::Url,
 };
@@ -32,10 +33,18 @@ pub struct Review {
     routes: Vec<(String, Vec<String>)>,
 }
 
-/// A warning or an error of a check.
+/// An error prevents the start, and a note needs no action. The worst sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Error,
+    Warning,
+    Note,
+}
+
+/// What a check has found.
 #[derive(Debug, Clone)]
 pub struct Finding {
-    pub is_error: bool,
+    pub severity: Severity,
     /// 0 if it has none.
     pub code: i32,
     pub text: String,
@@ -48,11 +57,15 @@ impl Finding {
     pub fn parse(text: &str) -> Self {
         let error = error_text::parse_or_plain(text);
         let text = if error.raw_cause.is_empty() { error.message } else { [error.message, error.raw_cause].join(": ") };
-        Self { is_error: true, code: error.err_code, text, fix: error.workaround }
+        Self { severity: Severity::Error, code: error.err_code, text, fix: error.workaround }
     }
 
     fn render(&self) -> Markup {
-        let (tone, severity) = if self.is_error { (Tone::Bad, "Error") } else { (Tone::Warn, "Warning") };
+        let (tone, severity) = match self.severity {
+            Severity::Error => (Tone::Bad, "Error"),
+            Severity::Warning => (Tone::Warn, "Warning"),
+            Severity::Note => (Tone::Neutral, "Note"),
+        };
         let lines: Vec<&str> = self.fix.lines().map(str::trim).collect();
         let parts =
             lines.chunk_by(|_, next| next.starts_with("--") || !next.ends_with(':')).filter_map(<[_]>::split_first);
@@ -60,7 +73,7 @@ impl Finding {
             div.pad.finding data-finding=(severity) {
                 div { (ui::badge(tone, severity)) }
                 div.stack {
-                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " span.tag data-error=(self.code) { "Error " (self.code) } } }
+                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " (manual::error_code(self.code)) } }
                     @for (advice, sql) in parts {
                         p.muted { (ui::prose(advice)) }
                         @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }
@@ -98,8 +111,9 @@ impl Review {
     }
 
     pub(super) fn render(&self, wizard: &Wizard, url: &Url) -> Markup {
-        let n_errors = self.findings.iter().filter(|it| it.is_error).count();
-        let verdict = match (n_errors, self.findings.len()) {
+        let n_with = |severity: Severity| self.findings.iter().filter(|it| it.severity == severity).count();
+        let n_errors = n_with(Severity::Error);
+        let verdict = match (n_errors, n_with(Severity::Warning)) {
             (0, 0) => ui::badge(Tone::Good, "Passed"),
             (0, n_warnings) => ui::badge(Tone::Good, &format!("Passed with {}", plural(n_warnings, "warning"))),
             _ => ui::badge(Tone::Bad, &plural(n_errors, "error")),
@@ -122,7 +136,9 @@ impl Review {
             form.stack id="start" method="post" action=(wizard.url(Step::Review)) {
                 input type="hidden" name="revision" value=(wizard.revision);
                 p data-effect {
-                    "Task " strong { (self.name) } " copies into " (plural(self.routes.len(), "table")) " at "
+                    "Task " strong { (self.name) } " copies " strong data-total { (total(wizard.draft.selected().map(|it| it.1))) }
+                    " into " (plural(self.routes.len(), "table"))
+                    @if let Some(Ok(product)) = wizard.connections.last() { " on " (product) } " at "
                     strong { (wizard.draft.target.address) } ", " (until)
                 }
                 div.buttons.ends {
@@ -178,6 +194,7 @@ fn command(request: &Request, master_addrs: &str) -> String {
     let lists = [
         ("tables", request.tables.join(",")),
         ("exclude", request.exclude.join(",")),
+        ("shard-column", request.shard_column.clone().unwrap_or_default()),
         ("name", request.name.clone().unwrap_or_default()),
     ];
     let options = lists.into_iter().chain(request.merge.iter().map(|rule| ("merge", rule.clone())));

@@ -11,7 +11,7 @@ use dm_migration::{
 use dm_model::TableName;
 use maud::{Markup, html};
 
-use super::{Step, Wizard};
+use super::{Step, Wizard, total};
 use crate::{
     format::{self, count, plural},
     ui::{
@@ -49,6 +49,7 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
                 tbody { @for item in listing.page(&items) { (row(draft, item, database)) } }
             }
         }
+        p.pad.muted data-total { "Listed: " (total(items.iter().flat_map(|it| it.tables.iter().copied()))) }
         (pager(listing.offset(items.len()), items.len()))
     };
     html! {

@@ -5,6 +5,7 @@
 
 mod detached;
 
+use dm_insight::profile::Trend;
 use dm_model::{Location, Stage, SubtaskId, UnixMillis};
 use dm_proto::{
     convert::{lock_id, position_text},
@@ -145,6 +146,15 @@ fn replication_in_copy(view: &StatusView, replication: &SyncView, now: UnixMilli
     status
 }
 
+/// The estimate of `explain` where it has one, because that also allows for the source's new writes.
+fn seconds_to_catch_up(sync: &SyncView) -> Option<u64> {
+    match (sync.remaining_seconds?, sync.profile.trend) {
+        (seconds @ 0, _) | (seconds, Trend::Steady) => Some(seconds),
+        (_, Trend::Shrinking { time_left }) => Some(time_left.as_secs()),
+        (_, Trend::Growing) => None,
+    }
+}
+
 fn deferred_indexes(view: &StatusView, load: &LoadView) -> pb::DeferredIndexes {
     let running = load.indexes.running.iter().filter(|_| moves(view)).map(|(table, build)| pb::IndexBuild {
         table: table.to_string(),
@@ -245,7 +255,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         open_appliers: to_i64(sync.n_appliers_open),
         busy_appliers: to_i64(sync.n_appliers_busy),
         remaining_bytes: unknown(sync.remaining_bytes),
-        remaining_seconds: unknown(sync.remaining_seconds.filter(|_| moves)),
+        remaining_seconds: unknown(seconds_to_catch_up(sync).filter(|_| moves)),
         filtered_rows: to_i64(sync.n_rows_filtered),
         safe_mode: sync.safe_mode,
         diverged_rows: to_i64(view.counts.n_rows_diverged),

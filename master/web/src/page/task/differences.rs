@@ -13,6 +13,9 @@ use crate::{
     url::Url,
 };
 
+/// A longer list of values is folded.
+const MAX_OPEN_COLUMNS: usize = 6;
+
 pub(super) fn render(
     frame: &Frame,
     task: &Task,
@@ -99,11 +102,8 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
         tr data-key=(row.id) data-difference=(row.id) data-state=(row.state) {
             th scope="row" { (format::table(&row.src_table)) small.mono { (row.key) } small { (row.source) } }
             td.wide {
-                @if row.columns.is_empty() { (format::sentence(&row.kind)) " in the target" } @else { "Differs in " (row.columns.join(", ")) }
-                dl.facts {
-                    dt { "Source" } dd.mono { (values(&row.src_data, &row.dst_data)) }
-                    dt { "Target" } dd.mono { (values(&row.dst_data, &row.src_data)) }
-                }
+                p { (format::sentence(&row.kind)) " in the target" }
+                (values(row))
             }
             td data-label="State" { (ui::badge(tone, &format::sentence(&row.state.replace('-', " ")))) small { (row.message) } }
             td.actions { @if row.state == "open" { (button(&verbs::REPAIR)) (button(&verbs::IGNORE)) } }
@@ -111,15 +111,36 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
     }
 }
 
-/// A row's JSON array, with the values marked that the other row does not have.
-fn values(row: &str, other: &str) -> Markup {
-    let parse = |text: &str| serde_json::from_str::<Vec<serde_json::Value>>(text).unwrap_or_default();
-    let (row, other) = (parse(row), parse(other));
-    html! {
-        @if row.is_empty() { span.muted { "no row" } }
-        @for (idx, value) in row.iter().enumerate() {
-            @if idx > 0 { ", " }
-            @if other.get(idx).is_some_and(|it| it != value) { mark { (value) } } @else { (value) }
+/// The columns that differ, or all columns of a missing or extra row.
+fn values(row: &pb::ValidationError) -> Markup {
+    let sides =
+        [&row.src_data, &row.dst_data].map(|it| serde_json::from_str::<Vec<Option<String>>>(it).unwrap_or_default());
+    let columns =
+        row.data_columns.iter().enumerate().filter(|(_, it)| row.columns.is_empty() || row.columns.contains(it));
+    let columns = Vec::from_iter(columns);
+    let table = html! {
+        div.values role="table" aria-label="Values" {
+            div role="row" { @for title in ["Column", "Source", "Target"] { small role="columnheader" { (title) } } }
+            @for (idx, column) in &columns {
+                div.mono role="row" data-column=(column) {
+                    span role="rowheader" { (column) }
+                    @for side in &sides {
+                        span role="cell" {
+                            @match side.get(*idx) {
+                                None => { i.muted { "no row" } }
+                                Some(None) => { i.muted { "NULL" } }
+                                Some(Some(text)) if text.is_empty() => { i.muted { "empty" } }
+                                // Its background shows trailing spaces.
+                                Some(Some(text)) => { samp { (text) } }
+                            }
+                        }
+                    }
+                }
+            }
         }
+    };
+    html! {
+        @if columns.len() > MAX_OPEN_COLUMNS { details { summary { (plural(columns.len(), "column")) } (table) } } @else { (table) }
+        @if row.src_data == row.dst_data { small { "Long values are shortened, and differ after the part that is shown." } }
     }
 }

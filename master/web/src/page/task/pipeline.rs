@@ -3,7 +3,7 @@
 use dm_model::shell_word;
 use maud::{Markup, html};
 
-use super::{Past, Setup};
+use super::{Past, Setup, name_of};
 use crate::{
     format::{bytes, count, duration, plural},
     frame::Frame,
@@ -52,9 +52,9 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     html! {
         div.lane data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
-                (node("source", source, html! {
-                    (setup.sources.get(source).map_or("", String::as_str))
-                    @if let Some(seconds) = binlog_left(subtask) { ", " (duration(seconds)) " of binlog retention left" }
+                (node("source", &name_of(setup.servers.sources.get(source), source), html! {
+                    (source) " at " (setup.sources.get(source).map_or("", String::as_str))
+                    @if let Some(seconds) = binlog_left(subtask) { br; "Keeps the binlog for another " (duration(seconds)) }
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
@@ -62,7 +62,8 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
                     @else { (subtask.state.look().1) }
                 }))
                 div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
-                (node("target", &setup.target, html! {
+                (node("target", &name_of(&setup.servers.target, &setup.target), html! {
+                    @if setup.servers.target.is_some() { (setup.target) br; }
                     @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
                     @if let Some(sync) = sync {
                         @if sync.seconds_behind_master >= 0 { (duration(sync.seconds_behind_master)) " behind, " }
@@ -72,11 +73,17 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
             }
             // These problems have their own panels.
             @if subtask.state > State::Retrying && subtask.state != State::Slow {
-                p data-explanation { (ui::prose(&explanation.summary)) " " span.muted { (ui::prose(&explanation.advice)) } }
+                p data-explanation { (ui::prose(&without_estimate(&explanation.summary))) " " span.muted { (ui::prose(&explanation.advice)) } }
             }
             ul.lines.muted { @for note in explanation.notes.iter().chain(&notes(subtask)) { li { (ui::prose(note)) } } }
         }
     }
+}
+
+/// The page has one estimate of the time left, for all sources together. An explanation ends with that of its own.
+fn without_estimate(summary: &str) -> String {
+    let split = summary.strip_suffix(" left.").and_then(|it| it.rsplit_once(". About ").or(it.rsplit_once(": about ")));
+    split.map_or_else(|| summary.to_owned(), |(rest, _)| format!("{rest}."))
 }
 
 /// Seconds until the source may purge a binlog that the subtask or one of its detached tables still needs.

@@ -52,6 +52,12 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
                     }
                 }
             }
+            div.pad.stack data-missing {
+                @for it in lock.missing.iter().filter(|it| !it.statements.is_empty() && rows.iter().any(|row| row.1.source == it.source)) {
+                    h3 { "To continue, run this on " (it.source) " at " (it.server) ", unless it has already run there" }
+                    (ui::code(&format!("{};", it.statements.join(";\n"))))
+                }
+            }
             table.grid {
                 thead { tr { th { "Shard" } th { "Source" } @for number in 1..=grid.columns.len() { th { "DDL " (number) } } } }
                 tbody { @for (_, it) in rows { (row(frame, lock, it)) } }

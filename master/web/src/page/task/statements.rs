@@ -47,10 +47,10 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
                 div.stack {
                     div { (ui::badge(tone, state)) }
                     h2 id="verdict" { (title) }
-                    p.muted { @if tone == Tone::Busy && !text.is_empty() { "Waiting for " } (text) }
+                    p.muted { @if tone == Tone::Busy && !text.is_empty() { "Waiting for " (text) } @else { (ui::prose(text)) } }
                     @if let Some(check) = check { p.muted { "Started " (frame.age(check.began_at)) " ago." } }
                 }
-                div.buttons { @if tone != Tone::Busy { (ui::button(frame, &action)) } }
+                div.buttons { @if tone != Tone::Busy { (ui::main_button(frame, &action)) } }
             }
             div.pad.terminal { span.muted { "With a log of the source" } (ui::command(&with_log)) }
         }

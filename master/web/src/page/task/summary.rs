@@ -43,6 +43,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
 
 fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
     let (tone, state) = problem.state.look();
+    let main = problem.main_action();
     let began = past.timeline.events.iter().rfind(|it| it.kind == "error" && it.source == problem.source);
     html! {
         div.card.problem.(tone) data-problem=(state) {
@@ -51,10 +52,16 @@ fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
                 div.tools {
                     @if let Some(began) = began.filter(|_| problem.retry_seconds != 0) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
                     @if problem.retry_seconds > 0 { span { "Next attempt in " (duration(problem.retry_seconds)) } }
-                    @if let Some((text, url)) = &problem.link { a.button href=(url) { (text) } }
+                    @if let Some((text, url)) = &problem.link { a.button.primary[main.is_none()] href=(url) { (text) } }
                 }
             }
-            div.pad.stack { (ui::error(&problem.error)) (ui::fixes(frame, &problem.actions)) }
+            div.pad.stack {
+                (ui::error(&problem.error))
+                div.fixes {
+                    @if let Some(it) = main { (ui::fix(ui::main_button(frame, it), it)) }
+                    @for it in problem.actions.iter().skip(usize::from(main.is_some())) { (ui::fix(ui::button(frame, it), it)) }
+                }
+            }
         }
     }
 }
@@ -73,8 +80,12 @@ fn copy_statistics(task: &Task) -> Markup {
     html! {
         (ui::stat("Copied", bytes(sum(|it| it.finished_bytes)), html! { @if task.is_copying() { (task.copy_progress()) } }))
         (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))
-        (ui::stat("Speed", bytes(sum(|it| it.bps)), "per second"))
-        (ui::stat("Time left", duration(task.time_left()), "at this speed"))
+        (ui::stat("Time left", duration(task.time_left()), format!("at {}/s", bytes(sum(|it| it.bps)))))
+        @if task.lag() >= 0 {
+            (ui::stat("Lag", duration(task.lag()), "of the copied rows; falls after each round"))
+        } @else {
+            (ui::stat("Tables", count(sum(|it| it.completed_tables)), format!("of {}", count(sum(|it| it.total_tables)))))
+        }
     }
 }
 

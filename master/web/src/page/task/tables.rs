@@ -41,7 +41,6 @@ pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Markup {
     rows.retain(|row| listing.matches([row.name]));
     match frame.param("sort") {
         "rows" => rows.sort_by_cached_key(|row| Reverse(row.n_rows())),
-        "left" => rows.sort_by_cached_key(|row| Reverse(row.time_left())),
         _ => rows.sort_by_cached_key(|row| row.state().0.min(row.validation().0)),
     }
     let table = html! {
@@ -51,7 +50,7 @@ pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Markup {
             table {
                 thead { tr {
                     th { "Table" } th { "State" } (listing.sort_header("Rows", "rows"))
-                    @if task.is_copying() { th { "Copied" } (listing.sort_header("Time left", "left")) }
+                    @if task.is_copying() { th { "Copied" } }
                     @else { th { "Validation" } th { span.unseen { "Actions" } } }
                 } }
                 tbody { @for row in listing.page(&rows) { (row.render(frame, task)) } }
@@ -122,10 +121,6 @@ impl Row<'_> {
         self.copy.map(|it| it.finished_rows).or(scanned).unwrap_or(-1)
     }
 
-    fn time_left(&self) -> i64 {
-        self.copy.filter(|it| it.state != "done").map_or(-1, |it| it.eta_seconds)
-    }
-
     fn render(&self, frame: &Frame, task: &Task) -> Markup {
         let (source, (tone, state)) = (&self.subtask.source.source, self.state());
         let target = self.known.map(|it| it.dst_table.as_str()).filter(|it| !it.is_empty() && *it != self.name);
@@ -147,7 +142,6 @@ impl Row<'_> {
                     small { (count(copy.finished_chunks)) " of " (plural(copy.total_chunks, "chunk")) ", " (format::bytes(copy.finished_bytes)) " in " (duration(copy.elapsed_seconds)) }
                 }
             }
-            td.num data-label="Time left" { (duration(self.time_left())) }
         }
     }
 

@@ -15,8 +15,6 @@ use crate::{
     },
 };
 
-const SPANS: [(&str, i64); 3] = [("5m", 300_000), ("30m", 1_800_000), ("2h", 7_200_000)];
-
 pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
     let (listing, mut events) = (Listing::new(&frame.url), events(past));
     events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
@@ -49,13 +47,13 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
     all
 }
 
-/// Unless the address names a span, the charts have the shortest that shows all samples.
+/// Unless the address names a span, the charts cover the whole migration.
 pub(super) fn charts(frame: &Frame, past: &Past, events: &[Event]) -> Markup {
-    let oldest_ms = past.timeline.series.iter().filter_map(|it| it.samples.first()).map(|it| it.time_ms).min();
-    let fitting = SPANS.into_iter().find(|(_, span_ms)| oldest_ms.is_none_or(|it| frame.now_ms - it <= *span_ms));
-    let (span, span_ms) = SPANS.into_iter().find(|(it, _)| *it == frame.param("span")).or(fitting).unwrap_or(SPANS[2]);
+    let whole = ("All", Chart::whole_span_ms(&past.timeline, frame.now_ms));
+    let spans = [("5m", 300_000), ("1h", 3_600_000), ("1d", 86_400_000), whole];
+    let (span, span_ms) = spans.into_iter().find(|(it, _)| *it == frame.param("span")).unwrap_or(whole);
     let chart = |measure| Chart::new(measure, &past.timeline, frame.now_ms, span_ms);
-    let links = SPANS.map(|(name, _)| (name, Listing::new(&frame.url).link("span", name)));
+    let links = spans.map(|(name, _)| (name, Listing::new(&frame.url).link("span", name)));
     let body = html! {
         div.charts { (chart(Measure::Lag).render("Lag", events)) (chart(Measure::Rows).render("Rows/s", &[])) }
     };
