@@ -5,6 +5,7 @@
 //! duties stop, and Raft closes its store. All of that happens within the limit for draining.
 
 pub mod join;
+pub(crate) mod original_data;
 pub mod restore;
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
@@ -45,6 +46,7 @@ use crate::{
     grpc, http,
     leader::{self, evict, webhook::Webhook},
     metrics::MasterMetrics,
+    tidb_operator::{self, Pod},
 };
 
 /// How long a transfer of the leadership at the end may take. After that the others elect a leader.
@@ -106,6 +108,7 @@ impl BootOptions {
         let access = AccessOptions {
             admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
             allowed_hosts: config.allowed_hosts,
+            operator_pod: Pod::from_env(),
             web_addr: config.web_addr,
             worker_cert_name: config.worker_cert_name,
             is_loopback: browser::is_loopback(&config.master_addr),
@@ -166,6 +169,7 @@ pub struct RunningMaster {
 impl RunningMaster {
     /// Starts everything. Returns when both ports are open, which is before there is a leader.
     pub async fn start(options: BootOptions, shutdown: Shutdown) -> Result<Self, Error> {
+        original_data::refuse(&options.data_dir)?;
         let listener = serve::listen(&options.master_addr).await?;
         let api_addr =
             listener.local_addr().map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
@@ -194,6 +198,9 @@ impl RunningMaster {
         duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
+        if options.access.operator_pod.is_some() {
+            duties.spawn("cancel eviction", tidb_operator::cancel_eviction(context.clone(), stop_duties.clone()));
+        }
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
         let cluster = context.cluster.clone();
         let monitoring =
@@ -287,6 +294,10 @@ fn start_server(
 }
 
 async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
+    let is_pod = options.access.operator_pod.is_some();
+    if is_pod {
+        tidb_operator::check_mark(&options.data_dir).await?;
+    }
     let start = match &options.membership {
         InitialMembership::Bootstrap(members) => NodeStart::Bootstrap(InitialCluster::new(founders(members))),
         InitialMembership::Auto(members) => NodeStart::BootstrapOrJoin(InitialCluster::new(founders(members))),
@@ -311,7 +322,12 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
     raft.listen = Listen::Bound(peer);
     raft.profile = options.profile;
     raft.tls = options.tls.clone();
-    Ok(Node::open(raft).await?)
+    let node = Node::open(raft).await?;
+    if is_pod && let Err(error) = tidb_operator::mark_as_member(&options.data_dir) {
+        node.shutdown().await;
+        return Err(error);
+    }
+    Ok(node)
 }
 
 fn listen_addr(addr: &str) -> String {

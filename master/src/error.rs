@@ -162,6 +162,8 @@ pub enum Error {
     Webhook { key: &'static str, reason: String },
     #[error("no dm-master of `join` answered: {tried}")]
     NobodyToJoin { tried: String },
+    #[error("the data directory {path} belongs to the original DM, and was not changed")]
+    OriginalDataDir { path: String },
     #[error("cannot read {path}")]
     ReadFile {
         path: String,
@@ -391,6 +393,12 @@ impl Coded for Error {
             Self::Webhook { .. } => {
                 master(61060, Level::High, "Correct the section `[webhook]` in the master's configuration file.")
             }
+            Self::OriginalDataDir { .. } => master(
+                61890,
+                Level::High,
+                "Start the original again, run its `dmctl config export -p configs` and stop its tasks. Then start \
+                 this dm-master with an empty `data-dir`, and run `dmctl config import -p configs`.",
+            ),
             Self::NobodyToJoin { .. } => {
                 master(60307, Level::High, "Please check `join`: client addresses of running dm-masters.")
             }

@@ -21,6 +21,8 @@ pub mod leader;
 pub mod leader_state;
 pub mod metrics;
 mod tables;
+pub mod tidb_operator;
 
 pub use boot::{BootOptions, RunningMaster};
 pub use error::Error;
+pub use grpc::audit::summary as audit_summary;

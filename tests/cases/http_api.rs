@@ -8,6 +8,8 @@ mod cluster;
 mod fixture;
 #[path = "http_api/gateway.rs"]
 mod gateway;
+#[path = "http_api/platforms.rs"]
+mod platforms;
 #[path = "http_api/schemathesis.rs"]
 mod schemathesis;
 #[path = "http_api/sources.rs"]

@@ -24,6 +24,8 @@ while read -r -u 3 instruction rest; do
   esac
 done 3<$files/Dockerfile
 runuser -u "$user" -- /usr/bin/dm-proxy -V >/dev/null
+# What TiDB Operator's start scripts need.
+runuser -u "$user" -- /bin/sh -c 'set -euo pipefail; source /dev/null; [[ $RANDOM ]]; /dm-master -V; /dm-worker -V' >/dev/null
 
 # Each service gets an address of its own.
 sed -n '/^services:/,/^volumes:/s/^  \([a-z0-9]*\):$/\1/p' $files/compose.yaml | awk '{ print "127.0.1." NR, $0 }' >/etc/hosts

@@ -66,3 +66,13 @@ grep -Iq 'dm-master has ended' /var/log/dm-master/dm-master.log
 dpkg --no-triggers --purge dm-worker dm-master dmctl
 [ ! -e /etc/dm ]
 [ -d /var/lib/dm-master/data ]
+
+# The paths that TiUP reads from its archives.
+cd "$(mktemp -d)"
+/repository/deploy/release/tiup.sh /programs .
+for name in dm-master dm-worker dmctl; do
+  tar -xf tiup-$name-*.tar.gz
+  $name/$name -V >/dev/null
+done
+grep -q DM_master_all_down dm-master/conf/dm_worker.rules.yml
+[ "$(grep -ho '"datasource": .' dm-master/scripts/*.json | sort -u)" = '"datasource": "' ]

@@ -28,6 +28,10 @@ const DM_ROUTES: [(&str, &str, &str); 11] = [
     ("PUT", "errors", "HandleError"),
 ];
 
+/// The fields of the original's member list, at any depth. TiUP fails on any other; `commands/ListMember` has them all.
+const DM_MEMBER_FIELDS: &str =
+    "result msg members leader master masters worker workers name addr memberID alive peerURLs clientURLs stage source";
+
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: String,
@@ -87,7 +91,24 @@ async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, Rp
         message,
     })?;
     let bytes = master.call(route.rpc.name(), message.encode_to_vec()).await?;
-    Ok(json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  "))
+    let text = json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  ");
+    if route.path == "/apis/v1alpha1/members"
+        && let Ok(mut list) = serde_json::from_str::<Value>(&text)
+    {
+        keep_dm_member_fields(&mut list);
+        return Ok(format!("{list:#}"));
+    }
+    Ok(text)
+}
+
+fn keep_dm_member_fields(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|name, _| DM_MEMBER_FIELDS.split(' ').any(|known| known == name));
+        fields.values_mut().for_each(keep_dm_member_fields);
+    } else if let Value::Array(items) = value {
+        items.iter_mut().for_each(keep_dm_member_fields);
+        items.retain(|item| *item != json!({}));
+    }
 }
 
 fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Result<DynamicMessage, String> {

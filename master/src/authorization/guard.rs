@@ -151,7 +151,10 @@ impl Visit<'_> {
             return Ok(());
         }
         let (state, options) = (self.context.cluster.local(), &self.context.access.options);
-        let own = options.allowed_hosts.iter().chain(&options.web_addr).chain([&self.context.advertise_addr]);
+        let (name, encoding) = (self.context.name.as_str(), self.header("accept-encoding"));
+        let of_pod = options.operator_pod.as_ref().map(|pod| pod.hosts(name, encoding)).unwrap_or_default();
+        let own =
+            options.allowed_hosts.iter().chain(&of_pod).chain(&options.web_addr).chain([&self.context.advertise_addr]);
         let known = own.chain(state.masters().map(|master| &master.addresses.client)).map(String::as_str);
         if browser::is_known_host(host, known) {
             Ok(())

@@ -15,7 +15,7 @@ use dm_runtime::{clock, version};
 use dm_state::apply::member::RestoredTasks;
 
 use crate::{
-    boot::{authority, first_authority, founders},
+    boot::{authority, first_authority, founders, original_data},
     error::Error,
     flags::{Recover, Restore},
 };
@@ -28,6 +28,7 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
             text: "join".to_owned(),
         });
     };
+    original_data::refuse(Path::new(&config.data_dir))?;
     let founders = InitialCluster::new(founders(members));
     let path = asked.from.clone();
     let file = std::fs::read(&path).map_err(|source| Error::ReadFile { path, source })?;

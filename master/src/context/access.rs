@@ -23,6 +23,8 @@ pub struct AccessOptions {
     /// From `DM_ADMIN_TOKEN`.
     pub admin_token: Option<Digest>,
     pub allowed_hosts: Vec<String>,
+    /// Set under TiDB Operator, whose services add host names.
+    pub operator_pod: Option<crate::tidb_operator::Pod>,
     pub web_addr: Option<String>,
     /// The name for which workers' certificates must be valid, instead of their addresses.
     pub worker_cert_name: Option<String>,

@@ -101,6 +101,7 @@ impl Error {
             | Self::Backup(_)
             | Self::Broken(_)
             | Self::ReadFile { .. }
+            | Self::OriginalDataDir { .. }
             | Self::Webhook { .. }
             | Self::Tls(_)
             | Self::Token(_)

@@ -31,14 +31,16 @@ pub enum Rejection {
     MasterStoreRetired { store_uuid: String },
     #[error("store {store_uuid} belongs to dm-master {name}")]
     MasterStoreTaken { store_uuid: String, name: MasterName },
-    #[error("dm-master {name} is not registered")]
+    // The original's wording: TiUP looks for "not exists".
+    #[error("dm-master with name {name} not exists")]
     MasterUnknown { name: MasterName },
     #[error("dm-master {name} is the last one")]
     MasterIsLast { name: MasterName },
 
     #[error("dm-worker name {name} is taken by address {addr}")]
     WorkerExists { name: WorkerName, addr: String },
-    #[error("dm-worker {name} is not registered")]
+    // The original's wording: TiUP looks for "not exists".
+    #[error("dm-worker with name {name} not exists")]
     WorkerUnknown { name: WorkerName },
     #[error("dm-worker {name} is still online")]
     WorkerOnline { name: WorkerName },
