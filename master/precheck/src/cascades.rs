@@ -19,8 +19,8 @@ use dm_translate::Translator;
 use crate::gather::{Both, SourceTable};
 
 const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a merged table: the source does not log them, and \
-    parent keys may repeat across shards. Identify each shard's rows with `extract-table`, `extract-schema` and `extract-source` in \
-    the route, or change the child rows in the application";
+    parent keys may repeat across shards. Identify each shard's rows with `--shard-column shard` (task file: `shard-column` in \
+    the route), or change the child rows in the application";
 const NO_PARENT: &str = "a CASCADE or SET NULL foreign key references a table that is not replicated, so its cascaded changes are LOST. \
     Add the parent table to `block-allow-list`";
 const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or SET NULL foreign key, so each change of a parent \
