@@ -25,8 +25,9 @@ pub(super) fn is_report(msg: &str) -> bool {
 /// The warnings and errors of a report, each with its fix, and then the verdict. Any other text stays as it is.
 pub(crate) fn findings(report: &str) -> String {
     // What a start would take over from DM stands before the report.
-    if let Some(before) = report.trim_end().strip_suffix("pre-check is passed.") {
-        return page([before.trim().to_owned(), good("Precheck passed.")]);
+    if let Some((before, rest)) = report.split_once("pre-check is passed.").filter(|_| !is_report(report)) {
+        let texts = serde_json::from_str(rest.trim_start_matches(" notes: ")).unwrap_or_default();
+        return page([before.trim().to_owned(), notes(&texts), good("Precheck passed.")]);
     }
     let (before, rest) = report.split_once(HEADER).unwrap_or_default();
     let (_, detail) = rest.split_once("\tdetail: ").unwrap_or_default();
@@ -37,9 +38,14 @@ pub(crate) fn findings(report: &str) -> String {
     page([
         before.split("[code=26005").next().unwrap_or_default().trim().to_owned(),
         list(&notable("Warnings"), with("warn")),
+        notes(&detail["notes"]),
         list(&bad("Errors"), with("fail")),
         verdict(&detail),
     ])
+}
+
+fn notes(texts: &Value) -> String {
+    list("Notes", items(texts).iter().filter_map(Value::as_str).map(one_line))
 }
 
 /// One text for each finding. Consecutive findings with the same fix show it once.
@@ -64,8 +70,8 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
 fn verdict(detail: &Value) -> String {
     let [total, n_failed, n_warned] =
         ["total", "failed", "warning"].map(|key| detail["summary"][key].as_u64().unwrap_or(0));
-    let is_cut = (items(&detail["results"]).len() as u64) < n_failed + n_warned;
-    let more = if is_cut { " `check-task --warn 100 --error 100` shows more findings." } else { "" };
+    let hint = |n| format!(" Not shown: {n}. `check-task --warn 100 --error 100` shows more findings.");
+    let more = detail["omitted"].as_u64().map(hint).unwrap_or_default();
     match n_failed {
         0 => good(format!("Precheck passed, with warnings in {n_warned} of {total} checks.{more}")),
         _ => bad(format!("Precheck failed in {n_failed} of {total} checks.{more}")),

@@ -1,4 +1,4 @@
-//! Warnings that every user should read before a migration: the objects that DM does not replicate, and a binlog
+//! Findings that every user should read before a migration: the objects that DM does not replicate, and a binlog
 //! retention that is too short. Neither fails the precheck.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,11 @@ use dm_insight::retention::Settings;
 use dm_model::TableName;
 use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, source::retention};
 
-use crate::{gather::GatheredSource, read_views, verdict::Finding};
+use crate::{
+    gather::GatheredSource,
+    read_views,
+    verdict::{CheckState, Finding},
+};
 
 pub(super) const OBJECTS: &str = "objects that are not replicated";
 pub(super) const RETENTION: &str = "binlog retention";
@@ -19,20 +23,25 @@ pub(super) async fn objects(subtask: &SubtaskConfig, source: &GatheredSource) ->
     databases.sort_unstable();
     let mut objects = Inspector::connect(&subtask.from).await?.objects().await?;
     objects.retain(|(kind, name)| kind != "sequence" && databases.binary_search(&name.schema.as_str()).is_ok());
-    Ok(by_kind(objects).chain(hidden_kinds(&source.grants, &databases).map(hidden_finding)).collect())
+    // Only a task that replicates ends with a cutover.
+    let severity = if subtask.mode.has_sync() { CheckState::Success } else { CheckState::Warn };
+    Ok(by_kind(objects, severity).chain(hidden_kinds(&source.grants, &databases).map(hidden_finding)).collect())
 }
 
-fn by_kind(mut objects: Vec<(String, TableName)>) -> impl Iterator<Item = Finding> {
+fn by_kind(mut objects: Vec<(String, TableName)>, severity: CheckState) -> impl Iterator<Item = Finding> {
     objects.sort();
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (kind, name) in objects {
         kinds.entry(kind).or_default().push(name.to_string());
     }
-    kinds.into_iter().rev().map(|(kind, names)| {
+    kinds.into_iter().rev().map(move |(kind, names)| {
         let verb = if names.len() == 1 { " is" } else { "s are" };
-        Finding::warn(format!("{} {kind}{verb} not replicated: {}", names.len(), names.join(", "))).with_instruction(
-            "The rows that they write are replicated. `dmctl cutover` creates these objects in the target.",
-        )
+        Finding::new(severity, format!("{} {kind}{verb} not replicated: {}", names.len(), names.join(", ")))
+            .with_instruction(if severity == CheckState::Success {
+                "The rows that they write are replicated. `dmctl cutover` creates these objects in the target."
+            } else {
+                "Create them in the target after the copy."
+            })
     })
 }
 

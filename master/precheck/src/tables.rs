@@ -26,6 +26,9 @@ pub const HAS_TRIGGERS: &str = "target tables have triggers";
 /// Storage engines that roll back completely.
 const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
 
+const COPY_WITHOUT_SNAPSHOT: &str = "has no snapshots, so rows written during the copy can be applied twice. Stop \
+    those writes until the copy ends, or first run ALTER TABLE … ENGINE=InnoDB in the source";
+
 pub fn of_task(
     task: &TaskConfig,
     subtasks: &[SubtaskConfig],
@@ -49,6 +52,12 @@ pub fn of_task(
         let mut problems = Problems::default();
         for table in &source.tables {
             table_def(&mut problems, table, target, parents);
+            if let Some(engine) = table.table_def.as_ref().ok().and_then(engine_without_transactions)
+                && subtask.mode.has_load()
+                && !subtask.mode.reads_dump()
+            {
+                problems.add(CheckState::Warn, &table.name, format!("{engine} {COPY_WITHOUT_SNAPSHOT}"));
+            }
         }
         if parents == Parents::Replicated && subtask.mode.has_sync() {
             for (table, problem) in cascades::problems(task, subtask, both, seen) {
@@ -90,14 +99,17 @@ fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
     const NO_SNAPSHOT: &str = "the storage engine has no snapshots, so writes during the dump make it inconsistent";
     let mut problems = Problems::default();
     for table in tables {
-        let engine = readable(&mut problems, table).and_then(|table| table.engine.as_deref());
-        if engine.is_some_and(|engine| !TRANSACTIONAL.contains(&engine.to_lowercase().as_str())) {
+        if readable(&mut problems, table).and_then(engine_without_transactions).is_some() {
             problems.add(CheckState::Warn, &table.name, NO_SNAPSHOT);
         }
     }
     let mut findings = problems.findings();
     findings.extend(tables.is_empty().then(|| Finding::warn("`block-allow-list` matches no table of the source")));
     Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
+}
+
+fn engine_without_transactions(table: &Table) -> Option<&str> {
+    table.engine.as_deref().filter(|engine| !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)))
 }
 
 /// The definition of a table that DM can read. For any other, it adds the problem.
@@ -180,7 +192,7 @@ fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
             "{ACTS}. The source logs cascaded changes before the parent's change, and a target that checks foreign keys \
              rejects that order. Remove `foreign_key_checks` from `target-database.session`"
         ),
-        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: DM writes with foreign_key_checks=0 and replicates cascades itself. No action is needed".to_owned(),
+        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: DM writes with foreign_key_checks=0 and replicates cascades itself".to_owned(),
         Parents::InOrder | Parents::LoggedAndChecked => return None,
     })
 }
@@ -193,7 +205,8 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
         problems.add(CheckState::Warn, name, text);
     }
     if let Some(text) = foreign_keys(table, parents) {
-        problems.add(CheckState::Warn, name, text);
+        let severity = if parents == Parents::LoggedAndChecked { CheckState::Warn } else { CheckState::Success };
+        problems.add(severity, name, text);
     }
     let Ok(at) = &source.target else { return };
     let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
@@ -240,8 +253,7 @@ fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Optio
 fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
     let at = format!("{at} of the target");
     let mut warn = |problem: String| problems.add(CheckState::Warn, &at, problem);
-    let engine = existing.engine.as_deref().unwrap_or("InnoDB");
-    if !target.facts.is_tidb && !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)) {
+    if let Some(engine) = engine_without_transactions(existing).filter(|_| !target.facts.is_tidb) {
         warn(format!(
             "the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"
         ));

@@ -1,10 +1,16 @@
 //! The results of a task's precheck, in the text and JSON format of the original DM.
 
+use std::collections::BTreeSet;
+
 use dm_model::{
     Provider,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use serde::Serialize;
+
+use crate::selection;
+
+const PASSED: &str = "pre-check is passed. ";
 
 const FAILED: Code = Code::new(
     26005,
@@ -25,6 +31,7 @@ pub enum CheckState {
 /// One thing a check found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
+    /// `Success` for a note, which needs no action.
     pub severity: CheckState,
     pub short_error: String,
     #[serde(rename = "self", skip_serializing_if = "String::is_empty")]
@@ -65,7 +72,7 @@ impl Finding {
     }
 }
 
-/// One check with its findings; without findings it succeeded.
+/// One check with its findings; without warnings and errors it succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
     pub name: &'static str,
@@ -129,6 +136,11 @@ pub struct PrecheckResult {
 struct Listing<'a> {
     results: Vec<One<'a>>,
     summary: CheckSummary,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
+    /// How many findings exceed the limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -174,6 +186,11 @@ impl PrecheckResult {
         &self.checks
     }
 
+    /// All checks with the findings that fit the limits.
+    pub fn shown(&self) -> Vec<Check> {
+        selection::within(self.checks.clone(), self.limits)
+    }
+
     pub fn is_passed(&self) -> bool {
         self.count(CheckState::Fail) == 0
     }
@@ -198,27 +215,18 @@ impl PrecheckResult {
                 self.json()
             );
         }
-        if self.is_skipped { String::new() } else { "pre-check is passed. ".to_owned() }
+        match notes(&self.shown()) {
+            _ if self.is_skipped => String::new(),
+            notes if notes.is_empty() => PASSED.to_owned(),
+            notes => format!("{PASSED}notes: {}", serde_json::Value::from(notes)),
+        }
     }
 
-    /// Only failures and warnings; ids are the positions in the order of the checks.
+    /// `results` has only failures and warnings; ids are the positions in the order of the checks.
     pub fn json(&self) -> String {
-        let (mut errors_left, mut warnings_left) = (self.limits.errors, self.limits.warnings);
-        let mut results = Vec::new();
-        for (id, check) in self.checks.iter().enumerate().filter(|(_, check)| check.state() != CheckState::Success) {
-            let mut errors = Vec::new();
-            for finding in &check.findings {
-                let left = match finding.severity {
-                    CheckState::Fail => &mut errors_left,
-                    CheckState::Warn | CheckState::Success => &mut warnings_left,
-                };
-                if check.is_notice && self.limits.warnings > 0 {
-                    errors.push(finding);
-                } else if *left > 0 {
-                    *left -= 1;
-                    errors.push(finding);
-                }
-            }
+        let (shown, mut results) = (self.shown(), Vec::new());
+        for (id, check) in shown.iter().enumerate() {
+            let errors = Vec::from_iter(check.findings.iter().filter(|it| it.severity != CheckState::Success));
             if errors.is_empty() {
                 continue;
             }
@@ -228,7 +236,7 @@ impl PrecheckResult {
                 id,
                 name: check.name,
                 desc: check.desc,
-                state: check.state(),
+                state: self.checks[id].state(),
                 errors,
                 instruction: if has_own { "" } else { check.instruction },
                 extra: &check.extra,
@@ -241,8 +249,18 @@ impl PrecheckResult {
             failed: self.count(CheckState::Fail),
             warning: self.count(CheckState::Warn),
         };
-        serde_json::to_string_pretty(&Listing { results, summary }).unwrap_or_else(|error| error.to_string())
+        let n_findings = |checks: &[Check]| checks.iter().map(|it| it.findings.len()).sum::<usize>();
+        let omitted = Some(n_findings(&self.checks) - n_findings(&shown)).filter(|n| *n > 0);
+        serde_json::to_string_pretty(&Listing { results, summary, notes: notes(&shown), omitted })
+            .unwrap_or_else(|error| error.to_string())
     }
+}
+
+/// The text of each note, once even if several sources have it.
+fn notes(checks: &[Check]) -> Vec<String> {
+    let notes = checks.iter().flat_map(|it| &it.findings).filter(|it| it.severity == CheckState::Success);
+    let texts = notes.map(|it| format!("{}. {}", it.short_error, it.instruction).trim_end().to_owned());
+    BTreeSet::from_iter(texts).into_iter().collect()
 }
 
 #[cfg(test)]

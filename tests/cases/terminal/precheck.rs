@@ -45,6 +45,22 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn notes_are_no_warnings_and_similar_warnings_hide_no_other() -> Result<()> {
+    let shop = Shop::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
+    let tree = "CREATE TABLE shop.t (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES shop.t (id))";
+    shop.source.execute_as_root(&[tree, "CREATE VIEW shop.v AS SELECT 1"]).await?;
+    shop.says("check-task task.yaml", &["Notes", "foreign keys", "1 view", "Precheck passed."]).await?;
+
+    let columns: String = (0..12).map(|n| format!(", c{n} INT")).collect();
+    let wide = format!("CREATE TABLE shop.wide (id INT PRIMARY KEY{columns})");
+    shop.source.execute_as_root(&[wide.as_str(), "CREATE TABLE shop.old (id INT PRIMARY KEY) ENGINE=MyISAM"]).await?;
+    shop.target.execute_as_root(&["CREATE DATABASE shop", "CREATE TABLE shop.wide (id INT PRIMARY KEY)"]).await?;
+    let parts =
+        ["is missing (and 11 more like this)", "`shop`.`old`: MyISAM has no snapshots", "Notes", "Not shown: 11"];
+    shop.says("check-task task.yaml --warn 2", &parts).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn from_mariadb() -> Result<()> {
     notices_and_fixes(ServerKind::MariaDb).await
 }

@@ -32,7 +32,7 @@ async fn precheck_items() -> Result<()> {
     };
     let mut failures = Vec::new();
     for (item, task, text, passes) in [
-        ("schema_of_shard_tables", merged(""), "differ in columns or unique keys", true),
+        ("schema_of_shard_tables", merged(""), "column `v` is text instead of int in `pre`.`s2`", true),
         ("auto_increment_ID", merged(""), "by AUTO_INCREMENT", true),
         ("primary_key", plain.clone(), "without a primary key: `pre`.`u`", true),
         ("online_ddl", plain.clone(), "ghost table: `pre`.`_s1_gho`", true),

@@ -1,0 +1,47 @@
+//! Chooses the findings to print. Similar findings are grouped first, so that many of one kind hide no other kind.
+
+use std::collections::BTreeMap;
+
+use crate::verdict::{Check, CheckState, Finding, FindingLimits};
+
+/// Findings of a check are similar if they begin with this many equal words, apart from names and numbers.
+const N_WORDS: usize = 6;
+
+/// Removes the findings beyond `limits`. Every group gets its first finding before any gets its second, and the last
+/// one that remains of a group counts the others. Notes and notices go only with a limit of 0 warnings.
+pub(crate) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check> {
+    let mut omitted = Vec::new();
+    for (severity, limit) in [(CheckState::Fail, limits.errors), (CheckState::Warn, limits.warnings)] {
+        let mut groups: BTreeMap<_, Vec<(usize, usize)>> = BTreeMap::new();
+        for (check_idx, check) in checks.iter().enumerate().filter(|(_, it)| !it.is_notice) {
+            for (idx, finding) in check.findings.iter().enumerate().filter(|(_, it)| it.severity == severity) {
+                groups.entry((check.name, kind(finding))).or_default().push((check_idx, idx));
+            }
+        }
+        let mut ranked = Vec::from_iter(groups.values().flat_map(|group| group.iter().copied().enumerate()));
+        ranked.sort_unstable();
+        let Some(&first_omitted) = ranked.get(limit) else { continue };
+        for group in groups.values() {
+            let n_shown = group.iter().copied().enumerate().take_while(|it| *it < first_omitted).count();
+            let (shown, rest) = group.split_at(n_shown);
+            if let Some(&(check_idx, idx)) = shown.last().filter(|_| !rest.is_empty()) {
+                checks[check_idx].findings[idx].short_error += &format!(" (and {} more like this)", rest.len());
+            }
+            omitted.extend_from_slice(rest);
+        }
+    }
+    omitted.sort_unstable();
+    for (check_idx, idx) in omitted.into_iter().rev() {
+        checks[check_idx].findings.remove(idx);
+    }
+    for check in checks.iter_mut().filter(|_| limits.warnings == 0) {
+        check.findings.retain(|it| it.severity == CheckState::Fail);
+    }
+    checks
+}
+
+fn kind(finding: &Finding) -> String {
+    let words = finding.short_error.split('`').step_by(2).flat_map(str::split_whitespace);
+    let words = words.filter(|word| *word != "table" && word.chars().all(char::is_alphabetic));
+    words.take(N_WORDS).collect()
+}
