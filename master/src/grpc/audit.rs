@@ -3,7 +3,7 @@
 //! Without the first entry the command does not run. Records that need not or cannot be committed at once wait in a
 //! backlog in memory. Each record also goes to this master's log file.
 
-mod summary;
+pub mod summary;
 
 use std::time::Duration;
 

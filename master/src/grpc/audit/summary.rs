@@ -5,12 +5,14 @@
 use std::sync::LazyLock;
 
 use dm_access::audit::Outcome;
+use dm_model::shell_word;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, Value};
 use serde::Deserialize;
 
 /// Fields that are shown as arguments. For a task or source file, that is only its name.
-const ARGUMENTS: &[&str] = &["task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key"];
+const ARGUMENTS: &[&str] =
+    &["task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key", "errId", "ids"];
 /// String fields that are shown as flags, as all numbers and switches are.
 const FLAGS: &[&str] = &[
     "sources",
@@ -33,6 +35,24 @@ const FLAGS: &[&str] = &[
     "replaceOwner",
     "filename",
     "subDir",
+];
+/// dmctl's flag for a field, where it is not the field's name: method (empty for all), field, flag (empty for an
+/// argument).
+const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
+    ("", "sources", "source"),
+    ("", "confirmed", "yes"),
+    ("", "isAllError", "all"),
+    ("", "quietMs", "quiet-time"),
+    ("", "replaceOwner", "owner"),
+    ("", "workerName", "worker"),
+    ("offline_member", "name", "name"),
+    ("operate_cutover", "command", "done"),
+    ("operate_relay", "source", "source"),
+    ("operate_schema", "database", ""),
+    ("operate_schema", "table", ""),
+    ("operate_table", "table", ""),
+    ("update_validation", "binlogGTID", "cutover-binlog-gtid"),
+    ("update_validation", "binlogPos", "cutover-binlog-pos"),
 ];
 /// Operations that only read unless they are confirmed.
 const NEED_CONFIRMATION: &[&str] = &["operate-cutover abandon-cutover", "operate-cutover fall-back"];
@@ -65,6 +85,8 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("change-access revoke-access", "access revoke"),
     ("change-access clear-access", "access disable"),
     ("rebalance rebalance-", "rebalance "),
+    ("unlock-ddl-lock skip-lock", "shard-ddl-lock unlock --action skip"),
+    ("unlock-ddl-lock exec-lock", "shard-ddl-lock unlock --action exec"),
     ("unlock-ddl-lock", "shard-ddl-lock unlock"),
     ("put-task create-object", "create-task"),
     ("put-task update-object", "update-task"),
@@ -83,18 +105,23 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("operate-cutover forget-cutover", "cutover --forget"),
     ("operate-cutover abandon-cutover", "cutover --abandon"),
     ("operate-cutover add-reverse", "cutover --reverse"),
+    ("operate-cutover command-succeeded", "cutover"),
+    ("operate-cutover command-failed", "traffic-command-failed"),
     ("operate-cutover ", "cutover --"),
     ("list-configs", "config export"),
 ];
 
-pub(super) struct Summary {
-    pub(super) command: String,
+/// A request in the audit log and in the console's timeline.
+#[derive(Debug)]
+pub struct Summary {
+    /// The command line without the program's name, statements and files. Some requests have no dmctl command.
+    pub command: String,
     pub(super) task: String,
 }
 
 /// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes nor exports secrets.
-pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
-    let mut verb = method.replace('_', "-");
+pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
+    let (mut verb, mut has_files) = (method.replace('_', "-"), false);
     let (mut arguments, mut flags, mut task) = (Vec::new(), Vec::new(), String::new());
     let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
     let options = message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
@@ -102,29 +129,61 @@ pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
         let Some(text) = shown(&field, value) else { continue };
         match field.name() {
             "dryRun" => return None,
-            "attended" | "attends" => {}
+            "attended" | "attends" | "compare" | "id" => {}
+            "rehearse" if method == "check_cutover" => {}
+            "withFiles" => has_files = true,
             "op" => verb = format!("{verb} {text}"),
-            name if ARGUMENTS.contains(&name) => {
+            "cancel" if method == "check_statements" => verb = format!("cancel-{verb}"),
+            "command" if verb.ends_with("failed") => arguments.push(shell_word(&text)),
+            "type" => flags.push(shell_word(&format!("--{text}"))),
+            "reverse" if text == "false" => flags.push("--no-reverse".to_owned()),
+            "settings" => flags.extend(text.split(',').map(|setting| {
+                let (key, limit) = setting.split_once('=').unwrap_or((setting, ""));
+                option(key, limit)
+            })),
+            name => {
                 if name.starts_with("task") || (name == "name" && method.ends_with("_task")) {
                     task.clone_from(&text);
                 } else if let ("ID", Some((owner, _))) = (name, text.split_once("-`")) {
                     owner.clone_into(&mut task);
                 }
-                arguments.push(text);
+                match flag_of(method, name) {
+                    Some(flag) if name.ends_with("Ms") => flags.push(option(&flag, &format!("{text}ms"))),
+                    Some(flag) => flags.push(option(&flag, &text)),
+                    None if field.is_list() => arguments.extend(text.split(',').map(shell_word)),
+                    None => arguments.push(shell_word(&text)),
+                }
             }
-            name => flags.push(format!("--{} {text}", kebab_case(name)).trim_end().to_owned()),
         }
     }
-    let is_preview =
-        NEED_CONFIRMATION.contains(&verb.as_str()) && flags.extract_if(.., |it| it == "--confirmed").count() == 0;
+    if matches!(method, "start_validation" | "stop_validation") && task.is_empty() {
+        flags.push("--all-task".to_owned());
+    }
+    let is_lossy = NEED_CONFIRMATION.contains(&verb.as_str());
+    flags.retain(|it| is_lossy || it != "--yes");
+    let is_preview = is_lossy && !flags.iter().any(|it| it == "--yes");
     // The files of a cutover contain password hashes.
-    if LISTINGS.contains(&verb.as_str()) || is_preview || (method == "follow_cutover" && flags.is_empty()) {
+    if LISTINGS.contains(&verb.as_str()) || is_preview || (method == "follow_cutover" && !has_files) {
         return None;
     }
     let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
     // A long list must not push a switch out of a truncated record.
     flags.sort_by_key(String::len);
     Some(Summary { command: [vec![spelled.unwrap_or(verb)], arguments, flags].concat().join(" "), task })
+}
+
+/// `None` for a field that is an argument.
+fn flag_of(method: &str, field: &str) -> Option<String> {
+    match FLAG_SPELLINGS.iter().find(|(of, name, _)| *name == field && (of.is_empty() || *of == method)) {
+        Some((.., flag)) => (!flag.is_empty()).then(|| (*flag).to_owned()),
+        None => (!ARGUMENTS.contains(&field)).then(|| kebab_case(field.trim_end_matches("Ms"))),
+    }
+}
+
+/// A switch has an empty `value`.
+fn option(flag: &str, value: &str) -> String {
+    let flag = shell_word(&format!("--{flag}"));
+    if value.is_empty() { flag } else { format!("{flag} {}", shell_word(value)) }
 }
 
 /// A command has failed if its response, or the part for any source, has `result: false`.
@@ -215,7 +274,7 @@ mod tests {
     #[test]
     fn a_task_name_is_not_taken_for_a_file() {
         let request = pb::StartCutoverRequest { task: "a{b".into(), ..Default::default() };
-        assert_eq!(command("start_cutover", request), "cutover a{b [a{b]");
+        assert_eq!(command("start_cutover", request), "cutover 'a{b' [a{b]");
     }
 
     #[test]
@@ -244,7 +303,7 @@ mod tests {
                 pb::UnlockDdlLockRequest { id: "a-b-`d`.`t`".into(), dry_run, ..Default::default() },
             )
         };
-        assert_eq!([unlock(false), unlock(true)], ["shard-ddl-lock unlock a-b-`d`.`t` [a-b]", ""]);
+        assert_eq!([unlock(false), unlock(true)], ["shard-ddl-lock unlock 'a-b-`d`.`t`' [a-b]", ""]);
     }
 
     #[test]
