@@ -30,7 +30,15 @@ fn details(lock: &DdlLock) -> String {
     lines.push(notable(&lock.waits_for));
     lines.extend((!lock.arrived.is_empty()).then(|| format!("arrived: {}", names(&lock.arrived))));
     lines.extend(lock.missing.iter().map(missing));
-    lines.push(format!("to end it now (try --dry-run first): {}", lock.command));
+    lines.extend(lock.missing.iter().filter(|source| !source.statements.is_empty()).map(|source| {
+        format!(
+            "run on {} ({}), unless it has already run there:\n  {};",
+            source.server,
+            source.source,
+            source.statements.join(";\n  ")
+        )
+    }));
+    lines.push(format!("last resort, cannot be undone (try --dry-run first): {}", lock.command));
     list(&lock.id, lines)
 }
 

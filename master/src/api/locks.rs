@@ -17,10 +17,13 @@ use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
 
 use super::{ApiError, StateView};
-use crate::{context::Context, leader_state::subtask_status};
+use crate::{context::Context, leader::fence::config_of, leader_state::subtask_status};
+
+/// How many missing shards of one source get their statements.
+const MAX_ADVISED_SHARDS: usize = 20;
 
 pub(crate) fn show(
-    _context: &Context,
+    context: &Context,
     view: &StateView,
     request: pb::ShowDdlLocksRequest,
 ) -> Result<pb::ShowDdlLocksResponse, ApiError> {
@@ -35,8 +38,10 @@ pub(crate) fn show(
         for lock in locks.list().iter().filter(is_asked) {
             let missing = missing_tables(lock).into_iter().map(|(source, tables)| {
                 let id = SubtaskId::new(task.name.clone(), source.clone());
-                let progress: &pb::MissingSource = known.entry(id).or_insert_with_key(|id| progress(view, id));
-                pb::MissingSource { tables, ..progress.clone() }
+                let progress: &pb::MissingSource = known.entry(id).or_insert_with_key(|id| progress(context, view, id));
+                let shards = lock.missing.iter().filter(|it| it.source == *source).take(MAX_ADVISED_SHARDS);
+                let statements = shards.map_while(|it| lock.statements_for(&it.table)).flatten().collect();
+                pb::MissingSource { tables, statements, ..progress.clone() }
             });
             shown.push(message(&task.name, locks.mode(), lock, missing.collect()));
         }
@@ -87,9 +92,10 @@ fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::Missin
     }
 }
 
-fn progress(view: &StateView, id: &SubtaskId) -> pb::MissingSource {
+fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingSource {
     let mut shown = pb::MissingSource {
         source: id.source.to_string(),
+        server: config_of(context, view.state(), id).map(|it| it.from.address()).unwrap_or_default(),
         stage: "not started".to_owned(),
         seconds_behind_master: -1,
         ..pb::MissingSource::default()

@@ -25,7 +25,8 @@ async fn an_unlock_drops_data_only_with_its_flag() -> Result<()> {
     merge.at_source("ALTER TABLE s1.t ADD c INT DEFAULT 0; UPDATE s1.t SET c = 1").await?;
     merge.until("shard-ddl-lock", "has not").await?;
     merge.at_source("ALTER TABLE s2.t ADD c INT DEFAULT -1; INSERT INTO s2.t (id) VALUES (3)").await?;
-    merge.until("shard-ddl-lock", "has filled it").await?;
+    let conflict = merge.until("shard-ddl-lock", "has filled it").await?;
+    ensure!(!conflict["locks"][0]["missing"].to_string().contains("ALTER"), "{conflict:#}");
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0"]).await?;
     refused(&merge.dmctl(&format!("{UNLOCK} -s s2 -d s2 -t t")).await?, 60830)?;
     says(&merge.ok(UNLOCK).await?, &["table copy"])?;
@@ -105,7 +106,11 @@ async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
     );
     ensure!(merge.metric("dm_syncer_replication_lag_gauge").await? >= 539.0);
     ensure!(merge.dmctl("validation report merge").await?["verdict"] != "valid");
-    merge.at_source("ALTER TABLE s2.t ADD c INT").await?;
+    merge.until("shard-ddl-lock", "has not").await?;
+    let shown = merge.0.dmctl().run(&["shard-ddl-lock", "--output", "table"]).await?.stdout;
+    let (advice, _) = shown.split_once("unlock").context("find the unlock command")?;
+    ensure!(advice.contains(&format!(":{} (s2)", merge.0.source.port())), "{shown}");
+    merge.at_source(advice.lines().find_map(|line| line.strip_suffix(';')).context("find the ALTER")?).await?;
     merge.until("query-status merge -s s1", r#""caughtUp":true"#).await.map(drop)
 }
 

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use dm_ddl::Piece;
+use dm_model::TableName;
+
 use super::{Group, TaskSettings};
+use crate::alter::parse;
 use crate::cohort::Cohort;
 use crate::ddl::Text;
 use crate::draft::{CohortObstacle, Draft, WaitCause};
@@ -10,6 +14,29 @@ use crate::operator::{DdlKind, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
 const EXECUTE: Unlock = Unlock::Execute { member: None };
+// Views are in the replicated state, where only these parts of their reason distinguish the two cases.
+const MINORITY: &str =
+    " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
+const AT_OTHER_DDL: &str = "waits at another DDL";
+
+impl LockView {
+    /// The waiting DDL as the missing shard `table` has to run it in its source.
+    ///
+    /// `None` if that would not end the wait, as when the shards contradict each other. Also `None` if the statements
+    /// are truncated, or name another table, whose name in that source is not known.
+    pub fn statements_for(&self, table: &TableName) -> Option<Vec<String>> {
+        let awaits_same_ddl = self.workaround == EXECUTE || self.reason.ends_with(MINORITY);
+        if self.since.is_none() || !awaits_same_ddl || self.reason.contains(AT_OTHER_DDL) {
+            return None;
+        }
+        let renamed = |sql: &String| {
+            let pieces = parse(&self.target, sql, 0).filter(|_| !sql.ends_with('…'))?;
+            let is_alone = pieces.iter().flat_map(Piece::tables).all(|(_, name)| name == self.target);
+            is_alone.then(|| Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone()))))
+        };
+        Some(self.statements.iter().map(renamed).collect::<Option<Vec<_>>>()?.concat())
+    }
+}
 
 impl Group {
     /// The view while nothing can be decided, because a source has not reported or an execution is running.
@@ -68,7 +95,7 @@ impl Group {
                 view.missing = draft.missing(cohort, cause, waiting);
                 view.reason = with_ddl.next().map_or(reason.clone(), |(other, _)| {
                     let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
-                    format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
+                    format!("{}, and {shards} {AT_OTHER_DDL}: {sql}.", reason.trim_end_matches('.'))
                 });
                 // The shards' definitions conflict, so suggest detaching the one that waits.
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
@@ -78,7 +105,7 @@ impl Group {
                 // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the shard in the source
                 // would not end the wait, because replication of that shard has stopped before the DROP.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
-                    view.reason += " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
+                    view.reason += MINORITY;
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 view
