@@ -273,7 +273,11 @@ async fn follow(pair: &Pair, case: &Case) -> Result<()> {
     pair.on_source(&[case.change]).await?;
     let failure = run.failure().await.context("the task did not stop")?;
     let known = workaround::of(case.number).context("no workaround")?;
-    ensure!(failure.report.workaround.starts_with(known), "{}", failure.report);
+    ensure!(
+        failure.report.workaround.starts_with(known) && !failure.report.workaround.contains("shard"),
+        "{}",
+        failure.report
+    );
     pair.target.execute_as_root(case.mended).await?;
     let skip = |position| Operator { id: case.number.into(), kind: OperatorKind::Skip, position };
     let run = pair.begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect()).await?;

@@ -111,7 +111,7 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
     until_rows(&bench.target, "app.c", 1).await?;
     b.query_drop("ROLLBACK").await?;
     let report = run.failure().await?.report;
-    ensure!(report.raw_cause.contains("1062"), "{report:?}");
+    ensure!(report.raw_cause.contains("1062") && report.workaround.contains("GROUP BY"), "{report:?}");
     ensure!(n_alters(&bench.target).await? == n_before + 3, "a DDL was begun again");
 
     bench.on_target(&["DELETE FROM app.b"]).await?;

@@ -31,7 +31,7 @@ pub fn of(number: u16) -> Option<&'static str> {
             "The target's table lacks a column that the source's has: add it there with the source's type (ALTER TABLE … ADD COLUMN …), then `resume-task`."
         }
         1062 | 1586 | 8141 | 8147 => {
-            "The target has another row with this key. If shards are merged into the table, that row may be another shard's and must stay: drop the key in the target, or extend it by a column in which the rows differ, then `resume-task`. Do the same if the source has no such key. Remove the target's row only if no source has it. If an incremental task began before rows that the target has already, set `safe-mode-duration` in `syncers`."
+            "The target has another row with this key. Delete that row if no source has it; otherwise drop or extend the target's key. Then `resume-task`."
         }
         1048 => {
             "The target's column refuses NULL: let it take NULL as the source's does (ALTER TABLE … MODIFY …), then `resume-task`."

@@ -415,7 +415,11 @@ impl RunError {
     /// An error from elsewhere that belongs to the DDL at `span`.
     pub(crate) fn of_ddl_report(mut report: Report, span: EventSpan, sql: &str) -> Self {
         if !["binlog skip", "binlog replace"].iter().any(|way| report.workaround.contains(way)) {
-            let more = if report.workaround.is_empty() { "" } else { "; or " };
+            let more = match report.workaround.chars().last() {
+                None => "",
+                Some('.') => " Or ",
+                Some(_) => "; or ",
+            };
             report.workaround = format!("{}{more}{SKIP}", report.workaround);
         }
         report.message = format!(

@@ -6,6 +6,7 @@
 
 mod cascade;
 mod divergence;
+mod duplicate_key;
 mod left_ddl;
 mod row_by_row;
 mod undecided;
@@ -402,6 +403,7 @@ impl ApplierTask {
                     // If the translator foresaw that the target may not support the statement, report its explanation.
                     break DdlOutcome::Refused(match &command.if_unsupported {
                         Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
+                        Some(_) | None if number == DUPLICATE_KEY => report.with_workaround(duplicate_key::IN_DDL),
                         Some(_) | None => report,
                     });
                 }
@@ -514,7 +516,7 @@ impl NotCommitted {
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
         let (mut report, table) = (report_of(outcome), change.source().clone());
         if *number == DUPLICATE_KEY {
-            report.workaround = change.mapping().with_collation_hint(&report.workaround);
+            report.workaround = duplicate_key::of_row(change.mapping(), &report.workaround, shared);
         } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {
             report.workaround = cascade::workaround_of_check(&shared.target.subtask.task, &table);
         }
