@@ -40,6 +40,7 @@ pub struct Rule {
     pub extract_source: Option<ExtractSource>,
     /// A column for the shard's name. DM adds it to the tables that it creates, and to their primary and unique keys, so
     /// that shards may use the same IDs.
+    /// Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_column: Option<String>,
 }

@@ -258,7 +258,8 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     let run = bench.begin(1).await?;
     let begun = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'copying'";
     wait_until(|| async { Ok(bench.number(begun).await? == 1) }).await?;
-    let reader = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_lock_structs = 0 ORDER BY trx_started";
+    let reader =
+        "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_lock_structs = 0 ORDER BY trx_started";
     let id = bench.number(reader).await?;
     ensure!(id > 0, "the reader is not done");
     bench.run_sql(&["UPDATE src.wide SET v = 'later' WHERE id = 1", &format!("KILL {id}")]).await?;
