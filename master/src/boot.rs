@@ -7,6 +7,7 @@
 pub mod join;
 pub(crate) mod original_data;
 pub mod restore;
+mod tidb_operator;
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -40,13 +41,12 @@ use tracing::{info, warn};
 use crate::{
     authorization::guard::{self, Port},
     cluster::Cluster,
-    context::{Context, SESSION_TTL, access::AccessOptions},
+    context::{Context, SESSION_TTL, access::AccessOptions, operator_pod::Pod},
     cutover,
     error::Error,
     grpc, http,
     leader::{self, evict, webhook::Webhook},
     metrics::MasterMetrics,
-    tidb_operator::{self, Pod},
 };
 
 /// How long a transfer of the leadership at the end may take. After that the others elect a leader.

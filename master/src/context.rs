@@ -2,6 +2,7 @@
 
 pub mod access;
 mod cutovers;
+pub mod operator_pod;
 pub mod task_lock;
 
 use std::{

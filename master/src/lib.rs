@@ -21,7 +21,6 @@ pub mod leader;
 pub mod leader_state;
 pub mod metrics;
 mod tables;
-pub mod tidb_operator;
 
 pub use boot::{BootOptions, RunningMaster};
 pub use error::Error;

@@ -145,7 +145,7 @@ impl Run {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1 << Epoch::INDEX_BITS);
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         self.desired.send_modify(|desired| desired.table_commands.push(TableCommand { id, table, action }));
-        self.until_view("the end of a table command", |view| view.consumed_operators.contains(&id)).await?;
+        self.until_view("the end of a table command", |view| view.consumed.operators.contains(&id)).await?;
         self.desired.send_modify(|desired| desired.table_commands.retain(|command| command.id != id));
         Ok(())
     }

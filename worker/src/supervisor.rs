@@ -248,7 +248,7 @@ mod tests {
         while acted.revision() != 1 {
             acted.news().await;
         }
-        board.cells().iter().for_each(|(_, cell)| cell.update(|view| view.unsettled = true));
+        board.cells().iter().for_each(|(_, cell)| cell.update(|view| view.ownership.unsettled = true));
         wanted.end_all();
         wanted.ending.remove(&(revoked.clone(), Epoch(5)));
         wanted.revision = 2;
@@ -258,10 +258,16 @@ mod tests {
         }
         shutdown.drain.cancel();
         running.await.unwrap();
-        let left: Vec<_> = board.views().into_iter().map(|(id, view)| (id, view.unsettled)).collect();
+        let left: Vec<_> = board.views().into_iter().map(|(id, view)| (id, view.ownership.unsettled)).collect();
         assert_eq!(left, [(waited_for.clone(), true)], "every life has ended");
-        assert!(board.open(waited_for.clone(), Epoch(5), 3).read().unsettled, "a new life under the same epoch");
-        assert!(!board.open(waited_for, Epoch(6), 3).read().unsettled, "the old epoch is the leader's to fence");
+        assert!(
+            board.open(waited_for.clone(), Epoch(5), 3).read().ownership.unsettled,
+            "a new life under the same epoch"
+        );
+        assert!(
+            !board.open(waited_for, Epoch(6), 3).read().ownership.unsettled,
+            "the old epoch is the leader's to fence"
+        );
     }
 
     #[tokio::test]

@@ -119,7 +119,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     context.cell.announce(|view| {
         view.stage = Stage::Running;
         // the takeover has ended all earlier connections of this subtask
-        view.unsettled = false;
+        view.ownership.unsettled = false;
     });
     let target = Arc::clone(&ownership.target);
     let ended = tokio::select! {
@@ -130,7 +130,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     // a statement that was interrupted may still reach the target
     if stop.kill.is_cancelled() || !target.is_settled() {
         warn!("the target has not answered all that was sent: it may still take effect");
-        context.cell.announce(|view| view.unsettled = true);
+        context.cell.announce(|view| view.ownership.unsettled = true);
     }
     ended
 }

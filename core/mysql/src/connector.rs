@@ -7,6 +7,7 @@
 //! "The library" is `mysql_async`. For authentication methods and TLS checks that it mishandles, `wire::handshake` logs
 //! in instead, and `wire::proxy` hands it the authenticated connection.
 
+pub mod addresses;
 pub mod liveness;
 pub mod packet_buffers;
 pub mod password;
@@ -94,7 +95,7 @@ impl Connector {
     }
 
     /// Connects and sets the session up. Fails after the connect timeout at the latest, which begins when one of several
-    /// addresses has been [chosen](crate::addresses::locate).
+    /// addresses has been [chosen](addresses::locate).
     pub async fn connect(&self) -> Result<Conn> {
         let located = self.located().await?;
         let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*located.inner;
@@ -117,7 +118,7 @@ impl Connector {
         if !self.config().has_several_addresses() {
             return Ok(self.clone());
         }
-        let server = Box::pin(crate::addresses::locate(self.config())).await?;
+        let server = Box::pin(addresses::locate(self.config())).await?;
         let opts = OptsBuilder::from_opts(self.inner.opts.clone()).ip_or_hostname(&server.host).tcp_port(server.port);
         Ok(self.changed(|inner| (inner.opts, inner.config) = (opts.into(), server)))
     }

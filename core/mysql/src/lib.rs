@@ -4,7 +4,6 @@
 //! An [`Error`] has the server's number and DM's code; [`error_number`] decides which errors may be retried. The crate
 //! decodes no rows, and knows none of DM's own tables: those are in dm-store.
 
-pub mod addresses;
 pub mod catalog;
 pub mod connector;
 pub mod error;
@@ -12,17 +11,18 @@ pub mod error_number;
 pub mod facts;
 pub mod inspector;
 pub mod query;
+pub mod replica_status;
 pub mod source;
 pub mod text;
 pub mod tls;
 mod wire;
 
 pub use catalog::{capabilities, foreign_keys, privileges, probe, schema, scratch_schema};
-pub use connector::{Connector, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
+pub use connector::{Connector, addresses, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
 pub use error::{Error, redact, workaround};
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, ServerIdentity, facts};
 pub use query::{packet, pipeline, script, single_statement, single_statement::SingleStatement};
-pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, replica_status, time_zone, xa};
+pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, time_zone, xa};
 
 pub type Result<T> = std::result::Result<T, Error>;

@@ -6,7 +6,6 @@ pub mod consequences;
 pub mod gtid_check;
 pub mod load;
 pub mod replica;
-pub mod replica_status;
 pub mod retention;
 pub mod time_zone;
 pub mod xa;

@@ -16,7 +16,6 @@ pub mod notices;
 pub mod probes;
 pub mod progress;
 mod read_views;
-mod selection;
 pub mod server_checks;
 pub mod tables;
 mod translation;

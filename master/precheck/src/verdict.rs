@@ -1,5 +1,7 @@
 //! The results of a task's precheck, in the text and JSON format of the original DM.
 
+mod selection;
+
 use std::collections::BTreeSet;
 
 use dm_model::{
@@ -7,8 +9,6 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use serde::Serialize;
-
-use crate::selection;
 
 const PASSED: &str = "pre-check is passed. ";
 

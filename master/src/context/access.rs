@@ -24,7 +24,7 @@ pub struct AccessOptions {
     pub admin_token: Option<Digest>,
     pub allowed_hosts: Vec<String>,
     /// Set under TiDB Operator, whose services add host names.
-    pub operator_pod: Option<crate::tidb_operator::Pod>,
+    pub operator_pod: Option<super::operator_pod::Pod>,
     pub web_addr: Option<String>,
     /// The name for which workers' certificates must be valid, instead of their addresses.
     pub worker_cert_name: Option<String>,

@@ -1,6 +1,6 @@
 //! The manual inside the console. Its pages keep their paths below `docs/`, so their relative links work.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{PreEscaped, html};
 use pulldown_cmark::{Alignment, Event, Options, Parser, Tag, TagEnd};
 
 use crate::{
@@ -34,16 +34,6 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
     let mut body = String::new();
     pulldown_cmark::html::push_html(&mut body, events.into_iter());
     layout::document(frame, Kind::Form, "Manual", html! { article.manual.stack { (PreEscaped(body)) } })
-}
-
-/// Opens a page in a new tab, so that a form keeps its entries.
-pub(crate) fn link(path: &str, text: &str) -> Markup {
-    html! { a href={ "/dashboard/manual/" (path) } target="_blank" data-manual { (text) } }
-}
-
-/// An error's code, as a link to its description.
-pub(crate) fn error_code(code: i32) -> Markup {
-    html! { span.tag data-error=(code) { (link(&format!("reference/error-codes.md#{code}"), &format!("Error {code}"))) } }
 }
 
 /// The ID that mdBook gives a heading.

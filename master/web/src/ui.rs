@@ -3,6 +3,7 @@
 pub(crate) mod chart;
 pub mod form;
 pub mod listing;
+pub(crate) mod manual;
 mod prose;
 
 use dm_proto::{error_text, pb};
@@ -12,7 +13,6 @@ pub use self::prose::prose;
 use crate::{
     action::{Action, verbs::STOP},
     frame::{Fetched, Frame},
-    manual,
     url::Url,
 };
 

@@ -16,7 +16,6 @@ use crate::{
     format,
     frame::Frame,
     layout::{self, Kind},
-    manual,
     ui::{self, Tone},
     url::{Params, Url},
 };
@@ -122,7 +121,7 @@ impl Wizard {
                 (progress(step))
                 @if let Some(error) = self.error.as_ref().filter(|_| step == self.submitted) { (refusal(error)) }
                 (content)
-                p.muted { "In the manual: " @for (idx, (path, title)) in READING.iter().enumerate() { @if idx > 0 { " · " } (manual::link(path, title)) } }
+                p.muted { "In the manual: " @for (idx, (path, title)) in READING.iter().enumerate() { @if idx > 0 { " · " } (ui::manual::link(path, title)) } }
             }
         };
         Ok(layout::document(frame, kind, &format!("{} · New migration", STEPS[step as usize].2), body))

@@ -120,7 +120,7 @@ async fn mended(bench: &Bench, run: Run, code: u32, kind: OperatorKind) -> Resul
     bench.settle(&run).await?;
     // this is stored with the next progress row; if nothing else happens, with the one that an idle task writes
     wait::until("the operator to be used up", Duration::from_secs(60), || async {
-        Ok((run.view().consumed_operators == [1]).then_some(()))
+        Ok((run.view().consumed.operators == [1]).then_some(()))
     })
     .await?;
     Ok(run)

@@ -130,7 +130,7 @@ async fn a_commit_without_an_answer_is_told_until_the_next_takeover() -> Result<
     proxy.hung().await?;
     let cell = run.cell.clone();
     run.kill().await?;
-    ensure!(cell.read().unsettled, "the target has a COMMIT");
+    ensure!(cell.read().ownership.unsettled, "the target has a COMMIT");
     proxy.wake();
     wait::until("the late COMMIT", Duration::from_secs(60), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 1).then_some(()))
@@ -138,11 +138,11 @@ async fn a_commit_without_an_answer_is_told_until_the_next_takeover() -> Result<
     .await?;
     let run = bench.begin().await?;
     let cell = run.cell.clone();
-    ensure!(!cell.read().unsettled, "the takeover has ended what was on its way");
+    ensure!(!cell.read().ownership.unsettled, "the takeover has ended what was on its way");
     bench.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
-    ensure!(!cell.read().unsettled, "everything was answered");
+    ensure!(!cell.read().ownership.unsettled, "everything was answered");
     Ok(())
 }
 

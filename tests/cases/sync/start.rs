@@ -20,7 +20,7 @@ async fn a_start_time_is_used_once(mut bench: Bench) -> Result<()> {
     bench.start_time = Some(moment);
     let run = bench.begin().await?;
     bench.settle(&run).await?;
-    ensure!(run.view().start_time_consumed);
+    ensure!(run.view().consumed.start_time);
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 7);
     run.kill().await?;
     // the leader does not know yet that the start time was used; if the run used it again, rows would arrive twice

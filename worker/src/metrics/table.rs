@@ -292,7 +292,7 @@ pub(super) const READ: &[ReadSeries] = &[
         one(view.progress.low_watermark as f64)
     }),
     view("fence_lost", "1 when a later owner was found in the target", TSW, |view, _| {
-        one(f64::from(u8::from(view.fenced)))
+        one(f64::from(u8::from(view.ownership.fenced)))
     }),
     view("appliers_open", "appliers with a connection", TSW, |view, _| {
         of_sync(view, |sync| sync.n_appliers_open as f64)

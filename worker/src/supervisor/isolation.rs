@@ -53,7 +53,7 @@ pub(super) async fn run(
             UnitEnd::Drained
         }
     };
-    cell.announce(|view| view.unsettled = true);
+    cell.announce(|view| view.ownership.unsettled = true);
     end
 }
 
@@ -80,6 +80,6 @@ mod tests {
             UnitEnd::Finished
         };
         assert!(matches!(run(units, kill, cell.clone()).await, UnitEnd::Drained));
-        assert!(cell.read().unsettled);
+        assert!(cell.read().ownership.unsettled);
     }
 }

@@ -250,7 +250,7 @@ impl SubtaskRunner {
             UnitEnd::Fenced => {
                 warn!("another owner holds the target, ending");
                 self.cell.announce(|view| {
-                    view.fenced = true;
+                    view.ownership.fenced = true;
                     view.stage = Stage::Stopped;
                 });
                 // wait until the leader stops the subtask, so that the leader gets the report
@@ -359,7 +359,7 @@ impl SubtaskRunner {
     /// into a pause by an operator.
     fn on_desired(&mut self, desired: &Assignment) -> NextState {
         let view = self.cell.read();
-        if view.fenced || view.stage == Stage::Finished {
+        if view.ownership.fenced || view.stage == Stage::Finished {
             self.cell.announce(|view| view.desired_revision = desired.desired_revision);
             return NextState::Rest(None);
         }

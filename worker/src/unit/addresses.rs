@@ -59,7 +59,7 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
         Ok(UnitEnd::Drained | UnitEnd::Failed(_)) => {}
         Err(_) => {
             stop.kill.cancel();
-            context.cell.announce(|view| view.unsettled = true);
+            context.cell.announce(|view| view.ownership.unsettled = true);
         }
     }
     UnitEnd::Failed(Report::new(MOVED, Retry::Backoff, "the source or the target has moved to another address").into())

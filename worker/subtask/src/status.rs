@@ -23,8 +23,8 @@ use dm_throttle::Throttle;
 use tokio::sync::Notify;
 
 pub use self::view::{
-    AddressesInUse, DetachedState, DetachedTable, IndexesView, LoadView, Pause, ProgressView, StatusView, SyncView,
-    TableView, UnitView,
+    AddressesInUse, ConsumedView, DetachedState, DetachedTable, IndexesView, LoadView, OwnershipView, Pause,
+    ProgressView, StatusView, SyncView, TableView, UnitView,
 };
 use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};
@@ -124,7 +124,8 @@ impl Board {
     ) -> StatusCell {
         let mut cells = self.lock();
         let mut view = StatusView::new(epoch, desired_revision);
-        view.unsettled = cells.get(&id).map(StatusCell::read).is_some_and(|old| old.epoch == epoch && old.unsettled);
+        view.ownership.unsettled =
+            cells.get(&id).map(StatusCell::read).is_some_and(|old| old.epoch == epoch && old.ownership.unsettled);
         if let Some(former) = former {
             view.inherit(former, now);
         }
@@ -149,7 +150,7 @@ impl Board {
     /// take it for stopped.
     pub fn close(&self, id: &SubtaskId, epoch: Epoch) {
         let mut cells = self.lock();
-        if cells.get(id).map(StatusCell::read).is_some_and(|view| view.epoch == epoch && !view.unsettled) {
+        if cells.get(id).map(StatusCell::read).is_some_and(|view| view.epoch == epoch && !view.ownership.unsettled) {
             cells.remove(id);
         }
         drop(cells);

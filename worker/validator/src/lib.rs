@@ -18,7 +18,6 @@ mod handle;
 mod headroom;
 mod hold;
 mod job;
-mod latency;
 mod pace;
 mod repair;
 mod scan;

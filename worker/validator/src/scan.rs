@@ -129,7 +129,7 @@ async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Opti
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
     let (mut lane, reader) = (job.context.scan_lane().await?, &comparison.plan.readers(pass.driver)[0]);
     let server = match pass.driver {
-        Server::Source => lane.servers.sources.scanned(OWN, job).await?,
+        Server::Source => lane.servers.sources.scanned(OWN, job.began_at).await?,
         Server::Target => &mut lane.servers.target,
     };
     let mut bound = None;

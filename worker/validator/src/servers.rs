@@ -3,6 +3,7 @@
 //! The validator compares source and target through them. Source index 0 is its own source; the task's other sources
 //! follow. A `Reader` builds the queries for one table and normalizes their rows.
 
+mod latency;
 mod read_replica;
 
 use std::{
@@ -25,9 +26,9 @@ use dm_validation::{
 };
 use tokio::time::Instant;
 
+use self::latency::Latency;
 use crate::{
     error::{Error, Result},
-    latency::Latency,
     subtask::Subtask,
 };
 

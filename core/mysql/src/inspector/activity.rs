@@ -8,7 +8,7 @@ use super::{Inspector, limited};
 use crate::{
     Result,
     catalog::schema,
-    source::replica_status::{self, ReplicaLag},
+    replica_status::{self, ReplicaLag},
     text::literal,
 };
 

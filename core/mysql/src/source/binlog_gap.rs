@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::replica_status;
-use crate::{Error, Result, ServerFacts, catalog::probe};
+use crate::{Error, Result, ServerFacts, catalog::probe, replica_status};
 
 /// Changes that the binlog lacks, with the setting that causes it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,8 +2,7 @@
 
 use mysql_async::Conn;
 
-use super::replica_status;
-use crate::{Connector, Error, Result, ServerFacts, facts, query::typed};
+use crate::{Connector, Error, Result, ServerFacts, facts, query::typed, replica_status};
 
 /// A connection for repeated measurements. Drop it after an error.
 #[derive(Debug)]

@@ -18,7 +18,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod rewrite;
 mod shard_keys;
 #[cfg(test)]
 mod tests;

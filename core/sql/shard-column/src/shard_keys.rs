@@ -1,5 +1,7 @@
 //! Decides which keys of a table get the shard column, and which foreign keys the target cannot have.
 
+mod rewrite;
+
 use std::borrow::Cow;
 
 use dm_ddl::{
@@ -8,8 +10,6 @@ use dm_ddl::{
 };
 use dm_model::{TableName, name::quote_identifier};
 use dm_rules::route::{Router, ShardColumn};
-
-use crate::rewrite;
 
 /// Holds a source ID of 32 characters, two names of 64, and their separators. The default lets an application that does
 /// not know the column insert rows.

@@ -11,7 +11,6 @@ use maud::{Markup, html};
 use super::{Step, Wizard, total};
 use crate::{
     format::{self, count, plural},
-    manual,
     ui::{self, Tone, listing::Listing},
     url::Url,
 };
@@ -73,7 +72,7 @@ impl Finding {
             div.pad.finding data-finding=(severity) {
                 div { (ui::badge(tone, severity)) }
                 div.stack {
-                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " (manual::error_code(self.code)) } }
+                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " (ui::manual::error_code(self.code)) } }
                     @for (advice, sql) in parts {
                         p.muted { (ui::prose(advice)) }
                         @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }

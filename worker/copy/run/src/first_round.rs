@@ -2,6 +2,9 @@
 //!
 //! The progress rows have no location until then. The position of the first view is in the chunks that it has written.
 
+mod dm_load;
+mod full_mode;
+
 use std::time::Duration;
 
 use dm_copy_plan::position::SnapshotPosition;

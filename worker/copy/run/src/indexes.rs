@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 pub use self::pending::PendingIndexes;
-use crate::{N_WRITERS, Round, RoundKind, copy::locked, error::Error, options, plan::RoutedTable, target};
+use crate::{N_WRITERS, Round, RoundKind, copy::locked, error::Error, options, planned_table::RoutedTable, target};
 
 /// How often an idle builder looks for a completed table.
 const POLL: Duration = Duration::from_millis(200);

@@ -11,11 +11,9 @@
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
 mod copy;
-mod dm_load;
 pub mod dump;
 pub mod error;
 mod first_round;
-mod full_mode;
 mod identity;
 mod indexes;
 mod load;
@@ -29,7 +27,6 @@ mod round;
 mod source;
 mod target;
 mod view;
-mod view_limit;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

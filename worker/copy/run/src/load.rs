@@ -25,7 +25,7 @@ use crate::{
     Round,
     copy::{SegmentQueue, TableCopy, locked},
     error::Error,
-    plan::RoutedTable,
+    planned_table::RoutedTable,
     round::RoundEnd,
     target::Wanted,
 };

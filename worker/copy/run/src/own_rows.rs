@@ -15,7 +15,7 @@ use dm_store::fence::{table_def, task_fact};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 use mysql_async::Conn;
 
-use crate::{Round, RoundKind, error::Error, plan::RoutedTable, target};
+use crate::{Round, RoundKind, error::Error, planned_table::RoutedTable, target};
 
 /// The condition for a target table that has a single source table.
 pub(crate) const ALL_ROWS: &str = "TRUE";

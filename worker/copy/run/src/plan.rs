@@ -21,7 +21,7 @@ use dm_feed::read_view;
 use dm_fence::ChunkRow;
 use dm_model::{TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
-use dm_rules::{reachability::Reachability, route::RouteTarget};
+use dm_rules::reachability::Reachability;
 use dm_shard_column::ShardKeys;
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
 use dm_subtask::{
@@ -39,24 +39,12 @@ use crate::{
     error::Error,
     identity::TableIdentity,
     own_rows::{self, ALL_ROWS, Shards},
-    planned_table::PlannedTable,
+    planned_table::{PlannedTable, RoutedTable},
     source, target,
 };
 
 /// Rows that one DELETE removes while a table is emptied.
 const EMPTY_ROWS: u64 = 10_000;
-
-/// A source table and its target table.
-#[derive(Debug)]
-pub(super) struct RoutedTable {
-    pub(super) entry: TableEntry,
-    pub(super) identity: TableIdentity,
-    pub(super) target: RouteTarget,
-    /// No other table of this task feeds the target table, neither from this source nor from another. Other tasks may.
-    pub(super) is_alone: bool,
-    /// The SQL condition for its rows in the target table, if they can be distinguished from those of other shards.
-    pub(super) own_rows: Option<String>,
-}
 
 /// The plan of one table before it is stored.
 struct TablePlan {

@@ -7,9 +7,23 @@ use std::collections::BTreeSet;
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
+use dm_mysql::schema::TableEntry;
+use dm_rules::route::RouteTarget;
 use dm_store::fence::table_def::{CopiedTable, TableDefRow};
 
 use crate::{error::Error, identity::TableIdentity, source};
+
+/// A source table and its target table.
+#[derive(Debug)]
+pub(super) struct RoutedTable {
+    pub(super) entry: TableEntry,
+    pub(super) identity: TableIdentity,
+    pub(super) target: RouteTarget,
+    /// No other table of this task feeds the target table, neither from this source nor from another. Other tasks may.
+    pub(super) is_alone: bool,
+    /// The SQL condition for its rows in the target table, if they can be distinguished from those of other shards.
+    pub(super) own_rows: Option<String>,
+}
 
 /// A source table as it was when its copy was planned.
 #[derive(Debug, Clone)]

@@ -2,6 +2,8 @@
 //!
 //! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
 
+mod view_limit;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, atomic::Ordering},
@@ -42,9 +44,8 @@ use crate::{
     copy::{CopyRound, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
     error::Error,
     identity::IdCheck,
-    plan::RoutedTable,
-    planned_table::PlannedTable,
-    show_duplicates, target, view_limit,
+    planned_table::{PlannedTable, RoutedTable},
+    show_duplicates, target,
 };
 
 #[allow(clippy::large_enum_variant, reason = "one value in a round")]

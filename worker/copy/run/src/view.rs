@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use crate::{
-    Round, RoundKind, error::Error, identity, options::SnapshotConsistency, plan::RoutedTable, source, target,
+    Round, RoundKind, error::Error, identity, options::SnapshotConsistency, planned_table::RoutedTable, source, target,
 };
 
 /// How often DDL may interfere with opening the first view.

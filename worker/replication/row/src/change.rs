@@ -2,17 +2,19 @@
 //!
 //! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
+pub mod undecided;
+
 use std::sync::Arc;
 
 use dm_binlog::Value;
 use dm_model::TableName;
 use smallvec::SmallVec;
 
+use self::undecided::Undecided;
 pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
 use crate::{
     cascade::Walk,
     mapping::{Error, Mapping},
-    undecided::Undecided,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -42,4 +42,5 @@ mod literal_row;
 pub mod mapping;
 mod mapping_spec;
 pub mod sqlgen;
-pub mod undecided;
+
+pub use change::undecided;

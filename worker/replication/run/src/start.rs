@@ -308,7 +308,7 @@ async fn choose(
     let context = &ownership.context;
     if let Some(text) = &context.assignment.start_time {
         let is_used = used_start_time == context.assignment.start_time_note().as_deref();
-        context.cell.update(|view| view.start_time_consumed = is_used);
+        context.cell.update(|view| view.consumed.start_time = is_used);
         if !is_used {
             let location = start_time::find(&ownership.source, text).await?;
             info!(%location, start_time = %text, "beginning at the start time");
@@ -426,7 +426,7 @@ async fn persist(
                 };
                 write(ownership, row, progress, &statements).await?;
             }
-            ownership.context.cell.announce(|view| view.start_time_consumed = true);
+            ownership.context.cell.announce(|view| view.consumed.start_time = true);
             Ok(())
         }
     }

@@ -98,7 +98,6 @@ pub(super) struct Streams {
     /// Each catch-up stream's current lap.
     laps: BTreeMap<StreamId, Lap>,
     commands: UserCommands,
-    source_end: watch::Receiver<SourceEnd>,
     totals: Totals,
     last_shown: Option<view::LastShown>,
     tasks: Tasks,
@@ -106,6 +105,7 @@ pub(super) struct Streams {
 
 /// Facts about the source that every new stream needs.
 struct SourceContext {
+    end: watch::Receiver<SourceEnd>,
     /// The full copy has stored the definitions of all tables.
     is_copied: bool,
     /// The source's tables with foreign keys.
@@ -168,6 +168,7 @@ impl Streams {
             core: Coordinator::new(Arc::clone(&config), stored, merged),
             config,
             source: SourceContext {
+                end: source_end,
                 is_copied: begin.is_copied,
                 children: begin.children,
                 system_zone: begin.source_zone,
@@ -184,7 +185,6 @@ impl Streams {
             running: RunningStreams::new(),
             laps: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), last_command),
-            source_end,
             last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
             tasks,
@@ -265,7 +265,7 @@ impl Streams {
     async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
-        Box::pin(self.steer_rounds()).await?;
+        Box::pin(rounds::steer(self)).await?;
         if !self.rounds.stops_all_streams() {
             Box::pin(self.steer_long_ddls()).await?;
             if self.running.main().is_none() {
@@ -279,7 +279,7 @@ impl Streams {
                 Box::pin(self.steer_checks()).await?;
             }
             Box::pin(self.steer_copy()).await?;
-            self.start_round();
+            rounds::start_next(self);
         }
         self.show_during_round();
         self.clean_up().await?;
@@ -429,9 +429,9 @@ impl Streams {
         self.running.close_all().await;
         self.note_all();
         self.long_ddls.close().await;
-        let Self { control, source_end, tasks, stop, .. } = self;
+        let Self { control, source, tasks, stop, .. } = self;
         stop.kill.run_until_cancelled(control.close()).await;
-        drop(source_end);
+        drop(source);
         tasks.finish().await;
     }
 }

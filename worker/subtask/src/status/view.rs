@@ -208,6 +208,23 @@ pub struct AddressesInUse {
     pub target: Option<String>,
 }
 
+/// What the leader must know about this owner's writes to the target.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OwnershipView {
+    /// A higher epoch was found in the target.
+    pub fenced: bool,
+    /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
+    pub unsettled: bool,
+}
+
+/// The one-time instructions that the subtask has carried out.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConsumedView {
+    /// The ids of the `binlog` and `table` commands that are finished, which the leader may forget.
+    pub operators: Vec<u64>,
+    pub start_time: bool,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct StatusView {
     pub epoch: Epoch,
@@ -231,13 +248,8 @@ pub struct StatusView {
     pub is_relayed: bool,
     /// The limits of the current or last run, with their measurements.
     pub throttle: Vec<Gauge>,
-    /// A higher epoch was found in the target.
-    pub fenced: bool,
-    /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
-    pub unsettled: bool,
-    /// The ids of the `binlog` and `table` commands that are finished, which the leader may forget.
-    pub consumed_operators: Vec<u64>,
-    pub start_time_consumed: bool,
+    pub ownership: OwnershipView,
+    pub consumed: ConsumedView,
     /// Why the source cannot be asked about itself.
     pub source_error: Option<Report>,
     /// Rows that the full copy has replaced or ignored, by source table.
@@ -264,10 +276,8 @@ impl StatusView {
             binlog_retention: None,
             is_relayed: false,
             throttle: Vec::new(),
-            fenced: false,
-            unsettled: false,
-            consumed_operators: Vec::new(),
-            start_time_consumed: false,
+            ownership: OwnershipView::default(),
+            consumed: ConsumedView::default(),
             source_error: None,
             duplicate_rows: BTreeMap::new(),
             counts: LifetimeCounts::default(),

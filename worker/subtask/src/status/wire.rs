@@ -32,12 +32,12 @@ pub(super) fn report(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> sess
             chunks_done: to_i64(view.progress.chunks_done),
             chunks_total: to_i64(view.progress.chunks_total),
         }),
-        fenced: view.fenced,
-        consumed_operators: view.consumed_operators.clone(),
-        start_time_consumed: view.start_time_consumed,
+        fenced: view.ownership.fenced,
+        consumed_operators: view.consumed.operators.clone(),
+        start_time_consumed: view.consumed.start_time,
         desired_revision: view.desired_revision,
         error_position: view.error_at.as_ref().map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default(),
-        unsettled: view.unsettled,
+        unsettled: view.ownership.unsettled,
         recent_ddls: Vec::new(),
     }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
     let mut lane = job.context.scan_lane().await?;
     let comparisons = limited(plan(&mut lane, &entries)).await?;
     let Servers { sources, target } = &mut lane.servers;
-    let source = sources.scanned(OWN, &job).await?;
+    let source = sources.scanned(OWN, job.began_at).await?;
     let (in_source, in_target) = comparisons.iter().map(|it| (&it.plan.sources[0], &it.plan.target)).unzip();
     let (of_source, of_target) = tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
     lane.release();

@@ -86,7 +86,7 @@ async fn add_shards(
     digest: &mut Digest,
 ) -> Result<()> {
     for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-        add(sources.scanned(shard.source_idx, job).await?, reader, rows, digest).await?;
+        add(sources.scanned(shard.source_idx, job.began_at).await?, reader, rows, digest).await?;
     }
     Ok(())
 }

@@ -10,10 +10,7 @@ use dm_read_replica::Pair;
 use tokio::time::Instant;
 
 use super::{Connection, Isolation, Sources};
-use crate::{
-    error::{Error, Result},
-    job::Job,
-};
+use crate::error::{Error, Result};
 
 /// After this time, the status shows what the scan waits for.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
@@ -25,14 +22,14 @@ pub(super) struct Replica {
 }
 
 impl Sources {
-    /// The connection on which `job` scans a source. An unusable replica gives [`Error::Waiting`], so that changed rows
-    /// are still compared.
-    pub(crate) async fn scanned(&mut self, source_idx: usize, job: &Job) -> Result<&mut Connection> {
+    /// The connection to a source for a scan that `began_at`. An unusable replica gives [`Error::Waiting`], so that
+    /// changed rows are still compared.
+    pub(crate) async fn scanned(&mut self, source_idx: usize, began_at: Instant) -> Result<&mut Connection> {
         if !self.subtask.source(source_idx).scans_replica {
             return self.get(source_idx).await;
         }
         let replica = match self.replicas.remove(&source_idx) {
-            Some(replica) if replica.as_of > job.began_at => replica,
+            Some(replica) if replica.as_of > began_at => replica,
             stale => {
                 let as_of = Instant::now();
                 let caught_up = Box::pin(self.catch_up(source_idx, stale)).await;

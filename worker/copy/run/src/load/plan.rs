@@ -29,8 +29,11 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use crate::{
-    REPORT_EVERY, Round, error::Error, identity::TableIdentity, plan::RoutedTable, planned_table::PlannedTable, show,
-    target,
+    REPORT_EVERY, Round,
+    error::Error,
+    identity::TableIdentity,
+    planned_table::{PlannedTable, RoutedTable},
+    show, target,
 };
 
 /// Keeps each transaction in the target small.

@@ -93,6 +93,10 @@ impl Attempts {
         self.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
     }
 
+    pub(super) fn is_joining(&self) -> bool {
+        matches!(self.membership, JoinState::Joining { .. })
+    }
+
     fn needs_operator(&self) -> bool {
         self.error.as_ref().is_some_and(|error| error.retry == Retry::Never)
     }
@@ -176,10 +180,6 @@ impl Coordinator {
                 *membership = JoinState::Joining { table_def, number, reason };
             }
         }
-    }
-
-    pub(super) fn is_a_copy_joining(&self) -> bool {
-        self.copies.values().any(|it| matches!(it.membership, JoinState::Joining { .. }))
     }
 
     /// Adds joining and joined shards to the report for the lock. A join is announced as a DDL without statements.

@@ -85,7 +85,7 @@ impl Coordinator {
     /// Whether the next answer is needed soon.
     pub fn waits_for_lock(&self) -> bool {
         self.rows().any(|row| matches!(row.reason.state, TableState::AtShardDdl(_)))
-            || self.is_a_copy_joining()
+            || self.copies.values().any(super::Attempts::is_joining)
             || self.merged.values().any(|merged| merged.executing.is_some())
     }
 

@@ -205,282 +205,279 @@ impl RunningRound {
     }
 }
 
-impl Streams {
-    /// Advances the running round, and determines which streams and tables have to wait.
-    pub(super) async fn steer_rounds(&mut self) -> Result<(), EarlyEnd> {
-        if self.rounds.is_first_copy || !self.rounds.unfinished.is_empty() {
-            self.begin_control().await?;
-        }
-        if let Some(round) = &self.rounds.running {
-            let has_tables = self.rounds.copying().is_some()
-                || round.tables.iter().any(|it| self.core.stream_of(it) == Some(round.stream));
-            if round.outcome.is_none() && has_tables {
-                self.advance_round().await?;
-            } else {
-                self.end_round().await?;
-            }
-        }
-        let Rounds { automatic, unfinished, .. } = &mut self.rounds;
-        for table in automatic.extract_if(.., |it| !unfinished.contains_key(it)) {
-            self.ddl_log.report(&[format!("{table}: the automatic copy is complete")]);
-        }
-        if self.rounds.is_first_copy { self.steer_first_copy().await } else { self.steer_table_copies().await }
+/// Advances the running round, and determines which streams and tables have to wait.
+pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    if streams.rounds.is_first_copy || !streams.rounds.unfinished.is_empty() {
+        streams.begin_control().await?;
     }
-
-    /// Starts a round for the unfinished tables of one stream, if one is due.
-    pub(super) fn start_round(&mut self) {
-        let rounds = &self.rounds;
-        // The main stream stays open for a while if tables are on their way back to it.
-        let is_awaited = rounds.is_first_copy
-            && rounds.due_at.elapsed() < self.ownership.config.dump.max_view_age.max(GRACE)
-            && StreamId::CATCH_UP.iter().any(|it| self.running.get(*it).is_some());
-        if rounds.is_running() || !self.is_round_due() || is_awaited {
-            return;
-        }
-        let stream_of = |table| self.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy);
-        // A table that keeps failing must not starve the others.
-        let turn = rounds.failure.as_ref().map_or(0, |(_, n)| n.saturating_sub(MAX_REFUSALS)) as usize;
-        let mut applied = rounds.unfinished.keys().filter_map(|it| Some((it, stream_of(it)?))).cycle();
-        let Some((first, stream)) = applied.nth(turn) else { return };
-        let mut tables =
-            BTreeSet::from_iter(rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned());
-        // After a failure the groups take turns, so that the error suspends only the one that causes it.
-        if rounds.failure.is_some() && !rounds.is_first_copy {
-            tables = &tables & &self.core.fk_group(std::slice::from_ref(first));
-        }
-        let (drain, (requests_tx, requests), mut task) =
-            (self.stop.drain.child_token(), mpsc::channel(1), JoinSet::new());
-        let round = RoundTask {
-            ownership: Arc::clone(&self.ownership),
-            copier: Arc::clone(&rounds.copier),
-            kind: if rounds.is_first_copy { RoundKind::Later } else { RoundKind::TableCopy },
-            tables: tables.clone(),
-            stop: Stop { drain: drain.clone(), kill: self.stop.kill.clone() },
-            requests: requests_tx,
-        };
-        task.spawn(Box::pin(round.run()).in_current_span());
-        self.rounds.running = Some(RunningRound {
-            stream,
-            tables,
-            stop_at: None,
-            phase: Phase::Preparing,
-            task,
-            outcome: None,
-            requests,
-            drain,
-        });
-    }
-
-    /// Ends the round if it writes chunks of these tables or their foreign-key groups.
-    pub(super) async fn end_round_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
-        let is_affected = |round: &RunningRound| !round.tables.is_disjoint(&self.core.fk_group(tables));
-        if self.rounds.copying().is_some_and(is_affected) { self.end_round().await } else { Ok(()) }
-    }
-
-    fn is_round_due(&self) -> bool {
-        self.copy.is_none() && self.rounds.due_at <= Instant::now()
-    }
-
-    async fn advance_round(&mut self) -> Result<(), EarlyEnd> {
-        let is_unsafe = self.running.main().is_some_and(|main| main.status.safe_mode)
-            && self.rounds.running.iter().flat_map(|it| &it.tables).any(|it| self.rounds.overwrites(it));
-        let Some(round) = &mut self.rounds.running else { return Ok(()) };
-        let stream = round.stream;
-        match std::mem::replace(&mut round.phase, Phase::Preparing) {
-            Phase::Advancing(_, Some(_)) if is_unsafe => {
-                round.outcome = Some(Err(Report::from(Error::in_safe_mode()).into()))
-            }
-            Phase::Requested(request) => {
-                round.stop_at = Some(request.position.clone());
-                round.phase = Phase::Advancing(request, None);
-                self.send_stop_at(stream);
-            }
-            Phase::Advancing(request, Some(pause)) => {
-                let tables = round.tables.clone();
-                if request.is_view
-                    && let Some(permit) = self.close_at_view(stream, tables, &request.position, *pause).await?
-                    && let Some(round) = &mut self.rounds.running
-                {
-                    (round.phase, round.stop_at, round.tables) = (Phase::Copying, None, permit.tables.clone());
-                    // If the task has given up meanwhile, its end follows.
-                    drop(request.reply.send(permit));
-                }
-            }
-            phase @ (Phase::Preparing | Phase::Advancing(_, None) | Phase::Copying) => round.phase = phase,
-        }
-        Ok(())
-    }
-
-    fn send_stop_at(&mut self, stream: StreamId) {
-        if stream != StreamId::MAIN {
-            self.begin_lap(stream, 0);
-        }
-        if let Some(handle) = self.running.get(stream) {
-            handle.feed(Input::StopAt(self.rounds.stop_at(stream).cloned()));
-        }
-    }
-
-    /// Closes the stream, and stores its position: a change that it has skipped must never be read again, because the
-    /// next chunks contain it. Returns `None` if the stream is past the view. A source sends a transaction to replicas
-    /// shortly before views show it.
-    async fn close_at_view(
-        &mut self,
-        stream: StreamId,
-        mut tables: BTreeSet<TableName>,
-        view: &SnapshotPosition,
-        ReaderPause { point, resumed, .. }: ReaderPause,
-    ) -> Result<Option<Permit>, EarlyEnd> {
-        let newest = self.core.tables_of(stream).map(|row| row.progress.last()).chain(resumed.last()).max();
-        if !view.is_at(&point.source_uuid, &point.location) || newest > Some(point.number) {
-            return Ok(None);
-        }
-        if stream == StreamId::MAIN {
-            self.close_running().await?
+    if let Some(round) = &streams.rounds.running {
+        let has_tables = streams.rounds.copying().is_some()
+            || round.tables.iter().any(|it| streams.core.stream_of(it) == Some(round.stream));
+        if round.outcome.is_none() && has_tables {
+            advance_round(streams).await?;
         } else {
-            drop(self.close_stream(stream).await?)
+            end_round(streams).await?;
         }
-        fail_point::pass("round-reached");
-        let (target, mut conn) = (Arc::clone(&self.ownership.target), self.control.connect().await?);
-        self.control
-            .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, self.config.slicing, &ReadPoint::default()))
-            .await?;
-        let (rows, closed) =
-            (stream::rows(&mut conn, &target, StreamId::COPY).await?, stream::rows(&mut conn, &target, stream).await?);
-        let _closed = conn.disconnect().await;
-        let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch))
-        else {
-            return Err(EarlyEnd::End(UnitEnd::Fenced));
-        };
-        start::store_point(&self.ownership, first, point.clone()).await?;
-        if let Some(shown) = self.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
-            shown.close_at(point);
-        }
-        tables.retain(|table| self.core.stream_of(table) == Some(stream));
-        if stream != StreamId::MAIN {
-            self.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
-        }
-        fail_point::pass("round-stored");
-        Ok(Some(Permit { tables, rows }))
     }
-
-    async fn close_running(&mut self) -> Result<(), EarlyEnd> {
-        for stream in self.running.ids() {
-            self.close_stream(stream).await?;
-        }
-        Ok(())
+    let Rounds { automatic, unfinished, .. } = &mut streams.rounds;
+    for table in automatic.extract_if(.., |it| !unfinished.contains_key(it)) {
+        streams.ddl_log.report(&[format!("{table}: the automatic copy is complete")]);
     }
+    if streams.rounds.is_first_copy { steer_first_copy(streams).await } else { steer_table_copies(streams).await }
+}
 
-    /// Ends the task, blocks its late commits, and only then reads which ranges are covered.
-    async fn end_round(&mut self) -> Result<(), EarlyEnd> {
-        self.rounds.cancel().await;
-        let Some(RunningRound { stream, tables, outcome, phase, .. }) = self.rounds.running.take() else {
-            return Ok(());
-        };
-        if matches!(phase, Phase::Copying) {
-            let target = &self.ownership.target;
-            self.control.write(&[stream::close(target, StreamId::COPY)]).await?;
-            self.rounds.unfinished = table_defs::load_unfinished(&mut self.control.connect().await?, target).await?;
-        } else {
-            self.send_stop_at(stream);
-        }
-        let rounds = &mut self.rounds;
-        rounds.due_at = Instant::now();
-        match outcome {
-            None | Some(Err(EarlyEnd::End(UnitEnd::Drained))) => {}
-            Some(Ok(true)) => (rounds.pauses, rounds.failure) = (PAUSES, None),
-            Some(Ok(false)) => rounds.due_at += rounds.pauses.after_failure(),
-            Some(Err(EarlyEnd::End(UnitEnd::Failed(failure)))) => {
-                Box::pin(self.on_round_failure(Vec::from_iter(tables), failure.report)).await?
-            }
-            Some(Err(end)) => return Err(end),
-        }
-        Ok(())
+/// Starts a round for the unfinished tables of one stream, if one is due.
+pub(super) fn start_next(streams: &mut Streams) {
+    let rounds = &streams.rounds;
+    // The main stream stays open for a while if tables are on their way back to it.
+    let is_awaited = rounds.is_first_copy
+        && rounds.due_at.elapsed() < streams.ownership.config.dump.max_view_age.max(GRACE)
+        && StreamId::CATCH_UP.iter().any(|it| streams.running.get(*it).is_some());
+    if rounds.is_running() || !is_round_due(streams) || is_awaited {
+        return;
     }
-
-    /// An error of the full copy pauses the subtask. One of a table copy suspends only its tables.
-    async fn on_round_failure(&mut self, mut tables: Vec<TableName>, error: Report) -> Result<(), EarlyEnd> {
-        let rounds = &mut self.rounds;
-        let n_failures = rounds.failure.take().map_or(1, |(_, n)| n.saturating_add(1));
-        if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
-            return Err(error.into());
-        }
-        warn!(%error, n_failures, "a round of the copy has failed");
-        let planner = self.core.copy_planner();
-        let n_tries =
-            if tables.iter().any(|it| planner.is_merged(it)) { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
-        if error.retry == Retry::Backoff || n_failures < n_tries {
-            rounds.failure = Some((error, n_failures));
-            rounds.due_at += rounds.pauses.after_failure();
-            return Ok(());
-        }
-        rounds.pauses = PAUSES;
-        tables.retain(|it| rounds.is_unfinished(it) && self.core.row(it).is_none_or(TableStream::is_on_its_way));
-        warn!(tables = log_field::list(&tables), "tables are suspended");
-        let error = Error::of_round(error);
-        let states = BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
-        // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
-        let change = |row: &mut TableStream| {
-            if row.is_on_its_way() {
-                row.reason.state = states[&row.table].clone();
-            }
-        };
-        self.suspend(&tables, Vec::new(), change).await
+    let stream_of = |table| streams.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy);
+    // A table that keeps failing must not starve the others.
+    let turn = rounds.failure.as_ref().map_or(0, |(_, n)| n.saturating_sub(MAX_REFUSALS)) as usize;
+    let mut applied = rounds.unfinished.keys().filter_map(|it| Some((it, stream_of(it)?))).cycle();
+    let Some((first, stream)) = applied.nth(turn) else { return };
+    let mut tables = BTreeSet::from_iter(rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned());
+    // After a failure the groups take turns, so that the error suspends only the one that causes it.
+    if rounds.failure.is_some() && !rounds.is_first_copy {
+        tables = &tables & &streams.core.fk_group(std::slice::from_ref(first));
     }
+    let (drain, (requests_tx, requests), mut task) =
+        (streams.stop.drain.child_token(), mpsc::channel(1), JoinSet::new());
+    let round = RoundTask {
+        ownership: Arc::clone(&streams.ownership),
+        copier: Arc::clone(&rounds.copier),
+        kind: if rounds.is_first_copy { RoundKind::Later } else { RoundKind::TableCopy },
+        tables: tables.clone(),
+        stop: Stop { drain: drain.clone(), kill: streams.stop.kill.clone() },
+        requests: requests_tx,
+    };
+    task.spawn(Box::pin(round.run()).in_current_span());
+    streams.rounds.running = Some(RunningRound {
+        stream,
+        tables,
+        stop_at: None,
+        phase: Phase::Preparing,
+        task,
+        outcome: None,
+        requests,
+        drain,
+    });
+}
 
-    /// Lets DDL and replication wait for deferred indexes where they must, and ends the full copy.
-    async fn steer_first_copy(&mut self) -> Result<(), EarlyEnd> {
-        let copier = Arc::clone(&self.rounds.copier);
-        let are_built = copier.indexes().are_built()?;
-        // `task-mode: full` ends at the position of its last view, with all tables in the main stream.
-        let ends = !self.ownership.config.mode.has_sync();
-        let has_all_rows = self.rounds.unfinished.is_empty()
-            && !self.rounds.is_running()
-            && !(ends && self.core.rows().any(TableStream::is_detached));
-        self.rounds.waits_for_indexes = copier.blocks_replication() || (ends && has_all_rows);
-        if self.rounds.waits_for_indexes {
-            self.close_running().await?;
+/// Ends the round if it writes chunks of these tables or their foreign-key groups.
+pub(super) async fn end_for(streams: &mut Streams, tables: &[TableName]) -> Result<(), EarlyEnd> {
+    let is_affected = |round: &RunningRound| !round.tables.is_disjoint(&streams.core.fk_group(tables));
+    if streams.rounds.copying().is_some_and(is_affected) { end_round(streams).await } else { Ok(()) }
+}
+
+fn is_round_due(streams: &Streams) -> bool {
+    streams.copy.is_none() && streams.rounds.due_at <= Instant::now()
+}
+
+async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let is_unsafe = streams.running.main().is_some_and(|main| main.status.safe_mode)
+        && streams.rounds.running.iter().flat_map(|it| &it.tables).any(|it| streams.rounds.overwrites(it));
+    let Some(round) = &mut streams.rounds.running else { return Ok(()) };
+    let stream = round.stream;
+    match std::mem::replace(&mut round.phase, Phase::Preparing) {
+        Phase::Advancing(_, Some(_)) if is_unsafe => {
+            round.outcome = Some(Err(Report::from(Error::in_safe_mode()).into()))
         }
-        for stream in self.running.ids() {
-            if let Some(Blocked::Indexes(table)) = self.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
-                && copier.indexes().build_now(table)
+        Phase::Requested(request) => {
+            round.stop_at = Some(request.position.clone());
+            round.phase = Phase::Advancing(request, None);
+            send_stop_at(streams, stream);
+        }
+        Phase::Advancing(request, Some(pause)) => {
+            let tables = round.tables.clone();
+            if request.is_view
+                && let Some(permit) = close_at_view(streams, stream, tables, &request.position, *pause).await?
+                && let Some(round) = &mut streams.rounds.running
             {
-                self.close_stream(stream).await?;
+                (round.phase, round.stop_at, round.tables) = (Phase::Copying, None, permit.tables.clone());
+                // If the task has given up meanwhile, its end follows.
+                drop(request.reply.send(permit));
             }
         }
-        if has_all_rows {
-            copier.indexes().build_all();
-            if are_built {
-                // The streams have cached target definitions without the indexes.
-                self.close_running().await?;
-                copier.end_reports().await;
-                (self.rounds.is_first_copy, self.rounds.waits_for_indexes) = (false, ends);
-                info!("full copy complete");
-            }
-        }
-        Ok(())
+        phase @ (Phase::Preparing | Phase::Advancing(_, None) | Phase::Copying) => round.phase = phase,
     }
+    Ok(())
+}
 
-    /// Unfinished tables have a stream only on the way to their round, because its other tables cannot return meanwhile.
-    async fn steer_table_copies(&mut self) -> Result<(), EarlyEnd> {
-        let unfinished = &self.rounds.unfinished;
-        let is_stale = |table: &&TableName| {
-            unfinished[*table] == Coverage::Restart(Restart::Stale)
-                && self.core.row(table).is_none_or(TableStream::is_on_its_way)
-        };
-        let stale = Vec::from_iter(unfinished.keys().filter(is_stale).cloned());
-        let must_wait = self.rounds.copying().is_some() || !(self.rounds.is_running() || self.is_round_due());
-        let held = BTreeSet::from_iter(unfinished.keys().filter(|_| must_wait).cloned());
-        let applied = Vec::from_iter(
-            held.iter().filter(|it| self.core.stream_of(it).is_some_and(|it| it != StreamId::MAIN)).cloned(),
-        );
-        self.core.hold_for_round(held);
-        if !stale.is_empty() {
-            let begin_again = |row: &mut TableStream| {
-                row.reason.state = TableState::Copy { can_resume: false, is_added: false, is_repair: false };
-                row.reason.rows = TargetRows::Partial;
-            };
-            self.suspend(&stale, Vec::new(), begin_again).await?;
-        }
-        if applied.is_empty() { Ok(()) } else { self.suspend(&applied, Vec::new(), |_| {}).await }
+fn send_stop_at(streams: &mut Streams, stream: StreamId) {
+    if stream != StreamId::MAIN {
+        streams.begin_lap(stream, 0);
     }
+    if let Some(handle) = streams.running.get(stream) {
+        handle.feed(Input::StopAt(streams.rounds.stop_at(stream).cloned()));
+    }
+}
+
+/// Closes the stream, and stores its position: a change that it has skipped must never be read again, because the
+/// next chunks contain it. Returns `None` if the stream is past the view. A source sends a transaction to replicas
+/// shortly before views show it.
+async fn close_at_view(
+    streams: &mut Streams,
+    stream: StreamId,
+    mut tables: BTreeSet<TableName>,
+    view: &SnapshotPosition,
+    ReaderPause { point, resumed, .. }: ReaderPause,
+) -> Result<Option<Permit>, EarlyEnd> {
+    let newest = streams.core.tables_of(stream).map(|row| row.progress.last()).chain(resumed.last()).max();
+    if !view.is_at(&point.source_uuid, &point.location) || newest > Some(point.number) {
+        return Ok(None);
+    }
+    if stream == StreamId::MAIN {
+        close_running(streams).await?
+    } else {
+        drop(streams.close_stream(stream).await?)
+    }
+    fail_point::pass("round-reached");
+    let (target, mut conn) = (Arc::clone(&streams.ownership.target), streams.control.connect().await?);
+    streams
+        .control
+        .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, streams.config.slicing, &ReadPoint::default()))
+        .await?;
+    let (rows, closed) =
+        (stream::rows(&mut conn, &target, StreamId::COPY).await?, stream::rows(&mut conn, &target, stream).await?);
+    let _closed = conn.disconnect().await;
+    let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch)) else {
+        return Err(EarlyEnd::End(UnitEnd::Fenced));
+    };
+    start::store_point(&streams.ownership, first, point.clone()).await?;
+    if let Some(shown) = streams.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
+        shown.close_at(point);
+    }
+    tables.retain(|table| streams.core.stream_of(table) == Some(stream));
+    if stream != StreamId::MAIN {
+        streams.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
+    }
+    fail_point::pass("round-stored");
+    Ok(Some(Permit { tables, rows }))
+}
+
+async fn close_running(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    for stream in streams.running.ids() {
+        streams.close_stream(stream).await?;
+    }
+    Ok(())
+}
+
+/// Ends the task, blocks its late commits, and only then reads which ranges are covered.
+async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    streams.rounds.cancel().await;
+    let Some(RunningRound { stream, tables, outcome, phase, .. }) = streams.rounds.running.take() else {
+        return Ok(());
+    };
+    if matches!(phase, Phase::Copying) {
+        let target = &streams.ownership.target;
+        streams.control.write(&[stream::close(target, StreamId::COPY)]).await?;
+        streams.rounds.unfinished = table_defs::load_unfinished(&mut streams.control.connect().await?, target).await?;
+    } else {
+        send_stop_at(streams, stream);
+    }
+    let rounds = &mut streams.rounds;
+    rounds.due_at = Instant::now();
+    match outcome {
+        None | Some(Err(EarlyEnd::End(UnitEnd::Drained))) => {}
+        Some(Ok(true)) => (rounds.pauses, rounds.failure) = (PAUSES, None),
+        Some(Ok(false)) => rounds.due_at += rounds.pauses.after_failure(),
+        Some(Err(EarlyEnd::End(UnitEnd::Failed(failure)))) => {
+            Box::pin(on_round_failure(streams, Vec::from_iter(tables), failure.report)).await?
+        }
+        Some(Err(end)) => return Err(end),
+    }
+    Ok(())
+}
+
+/// An error of the full copy pauses the subtask. One of a table copy suspends only its tables.
+async fn on_round_failure(streams: &mut Streams, mut tables: Vec<TableName>, error: Report) -> Result<(), EarlyEnd> {
+    let rounds = &mut streams.rounds;
+    let n_failures = rounds.failure.take().map_or(1, |(_, n)| n.saturating_add(1));
+    if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
+        return Err(error.into());
+    }
+    warn!(%error, n_failures, "a round of the copy has failed");
+    let planner = streams.core.copy_planner();
+    let n_tries =
+        if tables.iter().any(|it| planner.is_merged(it)) { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
+    if error.retry == Retry::Backoff || n_failures < n_tries {
+        rounds.failure = Some((error, n_failures));
+        rounds.due_at += rounds.pauses.after_failure();
+        return Ok(());
+    }
+    rounds.pauses = PAUSES;
+    tables.retain(|it| rounds.is_unfinished(it) && streams.core.row(it).is_none_or(TableStream::is_on_its_way));
+    warn!(tables = log_field::list(&tables), "tables are suspended");
+    let error = Error::of_round(error);
+    let states = BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
+    // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
+    let change = |row: &mut TableStream| {
+        if row.is_on_its_way() {
+            row.reason.state = states[&row.table].clone();
+        }
+    };
+    streams.suspend(&tables, Vec::new(), change).await
+}
+
+/// Lets DDL and replication wait for deferred indexes where they must, and ends the full copy.
+async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let copier = Arc::clone(&streams.rounds.copier);
+    let are_built = copier.indexes().are_built()?;
+    // `task-mode: full` ends at the position of its last view, with all tables in the main stream.
+    let ends = !streams.ownership.config.mode.has_sync();
+    let has_all_rows = streams.rounds.unfinished.is_empty()
+        && !streams.rounds.is_running()
+        && !(ends && streams.core.rows().any(TableStream::is_detached));
+    streams.rounds.waits_for_indexes = copier.blocks_replication() || (ends && has_all_rows);
+    if streams.rounds.waits_for_indexes {
+        close_running(streams).await?;
+    }
+    for stream in streams.running.ids() {
+        if let Some(Blocked::Indexes(table)) = streams.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
+            && copier.indexes().build_now(table)
+        {
+            streams.close_stream(stream).await?;
+        }
+    }
+    if has_all_rows {
+        copier.indexes().build_all();
+        if are_built {
+            // The streams have cached target definitions without the indexes.
+            close_running(streams).await?;
+            copier.end_reports().await;
+            (streams.rounds.is_first_copy, streams.rounds.waits_for_indexes) = (false, ends);
+            info!("full copy complete");
+        }
+    }
+    Ok(())
+}
+
+/// Unfinished tables have a stream only on the way to their round, because its other tables cannot return meanwhile.
+async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let unfinished = &streams.rounds.unfinished;
+    let is_stale = |table: &&TableName| {
+        unfinished[*table] == Coverage::Restart(Restart::Stale)
+            && streams.core.row(table).is_none_or(TableStream::is_on_its_way)
+    };
+    let stale = Vec::from_iter(unfinished.keys().filter(is_stale).cloned());
+    let must_wait = streams.rounds.copying().is_some() || !(streams.rounds.is_running() || is_round_due(streams));
+    let held = BTreeSet::from_iter(unfinished.keys().filter(|_| must_wait).cloned());
+    let applied = Vec::from_iter(
+        held.iter().filter(|it| streams.core.stream_of(it).is_some_and(|it| it != StreamId::MAIN)).cloned(),
+    );
+    streams.core.hold_for_round(held);
+    if !stale.is_empty() {
+        let begin_again = |row: &mut TableStream| {
+            row.reason.state = TableState::Copy { can_resume: false, is_added: false, is_repair: false };
+            row.reason.rows = TargetRows::Partial;
+        };
+        streams.suspend(&stale, Vec::new(), begin_again).await?;
+    }
+    if applied.is_empty() { Ok(()) } else { streams.suspend(&applied, Vec::new(), |_| {}).await }
 }

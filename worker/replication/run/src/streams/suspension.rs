@@ -120,7 +120,7 @@ impl Streams {
         mut statements: Vec<SqlWrite>,
         change: impl Fn(&mut TableStream),
     ) -> Result<(), EarlyEnd> {
-        Box::pin(self.end_round_of(tables)).await?;
+        Box::pin(super::rounds::end_for(self, tables)).await?;
         let mut closed = BTreeMap::new();
         loop {
             // Stopping a stream may reveal another foreign key, which enlarges the group.

@@ -75,7 +75,7 @@ impl Streams {
         let last = self.last_shown.take().map(|it| it.status);
         let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
         self.last_shown = self.rounds.is_first_copy().then(|| LastShown { status: status.clone(), at: Instant::now() });
-        let source = self.source_end.borrow().clone();
+        let source = self.source.end.borrow().clone();
         let tables = SuspendedTables {
             ownership: &self.ownership,
             core: &self.core,
@@ -118,7 +118,7 @@ impl Streams {
                 sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
                 (sync.running_ddls, sync.detached) = (running_ddls, detached);
             }
-            view.consumed_operators = used;
+            view.consumed.operators = used;
             if validation.is_in_use() {
                 view.validation = Some(validation);
             }

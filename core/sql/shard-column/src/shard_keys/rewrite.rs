@@ -15,7 +15,7 @@ use dm_ddl::{
 };
 use dm_model::name::quote_identifier;
 
-use crate::shard_keys::{Fate, ShardKeys, is_index_of};
+use super::{Fate, ShardKeys, is_index_of};
 
 struct Rewrite<'a> {
     keys: ShardKeys<'a>,
@@ -28,7 +28,7 @@ struct Rewrite<'a> {
     warnings: Vec<String>,
 }
 
-pub(crate) fn statement<'a>(
+pub(super) fn statement<'a>(
     keys: ShardKeys<'a>,
     piece: &'a Piece,
     before: Option<&'a Table>,

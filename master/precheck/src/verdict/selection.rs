@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::verdict::{Check, CheckState, Finding, FindingLimits};
+use super::{Check, CheckState, Finding, FindingLimits};
 
 /// Findings of a check are similar if they begin with this many equal words, apart from names and numbers.
 const N_WORDS: usize = 6;
 
 /// Removes the findings beyond `limits`. Every group gets its first finding before any gets its second, and the last
 /// one that remains of a group counts the others. Notes and notices go only with a limit of 0 warnings.
-pub(crate) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check> {
+pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check> {
     let mut omitted = Vec::new();
     for (severity, limit) in [(CheckState::Fail, limits.errors), (CheckState::Warn, limits.warnings)] {
         let mut groups: BTreeMap<_, Vec<(usize, usize)>> = BTreeMap::new();

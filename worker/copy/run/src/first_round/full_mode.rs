@@ -10,7 +10,7 @@ use crate::Round;
 
 impl Round<'_> {
     /// Why the task keeps one view. Replication would begin at `start`, which is empty before the first row.
-    pub(super) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
+    pub(crate) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
         let (Ownership { config, source, takeover, .. }, ledger) = (self.ownership, self.ledger().clone());
         let facts = &source.facts;
         if !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL" {

@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::change::{Edit, RowChange};
+use super::{Edit, RowChange};
 
 /// A query ends after this many bytes, far below any `max_allowed_packet`.
 const QUERY_BYTES: usize = 256 << 10;
