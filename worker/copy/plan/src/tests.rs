@@ -1,6 +1,3 @@
-use std::collections::BTreeSet;
-
-use dm_binlog::Value;
 use dm_ddl::{
     SqlMode,
     table::{Table, parse_create},
@@ -16,15 +13,10 @@ use super::{
     copy::{Copy, Verb},
     probe::Probes,
     select,
-    table_filter::{Applies, TableFilter},
 };
 
 pub(crate) fn table(sql: &str) -> Table {
     parse_create(sql, SqlMode(0)).expect("test table").2
-}
-
-fn int(value: i64) -> Value<'static> {
-    Value::Int { value, width: 8 }
 }
 
 const BY_ID: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)";
@@ -175,37 +167,6 @@ fn stored_bounds_come_back_and_corrupt_ones_are_refused() {
 }
 
 #[test]
-fn collated_or_coupled_tables_fall_back_to_safe_mode() {
-    let two = |upper| vec![(Some(upper), 5), (None, 9)];
-    for (sql, coupled) in [
-        ("CREATE TABLE t (a VARCHAR(9) PRIMARY KEY, v INT)", false),
-        ("CREATE TABLE t (a INT PRIMARY KEY, v INT, UNIQUE (v))", false),
-        (BY_ID, true),
-    ] {
-        let test = TableFilter::new(&table(sql), coupled, two(Bound::of_integer(1))).expect("chunks");
-        let at = |position: i32| test.applies(|read| position > *read, None, Some(&[int(1), int(1)])).expect("row");
-        assert_eq!(at(5), Applies { old: false, new: false, safe: false });
-        assert_eq!(at(6), Applies { old: false, new: true, safe: true });
-        assert_eq!(at(10), Applies { old: false, new: true, safe: false });
-    }
-    assert!(matches!(TableFilter::new(&table(BY_ID), true, vec![(None, 7)]), Some(TableFilter::Single(7))));
-}
-
-#[test]
-fn binary_keys_of_any_length_find_their_chunk() {
-    let sql = "CREATE TABLE t (a VARBINARY(32) PRIMARY KEY)";
-    let keys = || [0, b'\'', b'a', 0xff].into_iter().flat_map(|byte| [vec![byte; 16], vec![byte; 17]]);
-    for upper in keys() {
-        let bound = copy(sql).key_of(&[Some(&upper), Some(&upper)]).expect("row");
-        let filter = TableFilter::new(&table(sql), false, vec![(bound, 5), (None, 9)]).expect("chunks");
-        for key in keys() {
-            let applies = filter.applies(|read| 7 > *read, None, Some(&[Value::Bytes(&key)])).expect("row");
-            assert_eq!(applies.new, key <= upper, "{key:?} against {upper:?}");
-        }
-    }
-}
-
-#[test]
 fn a_statement_keeps_its_sql_mode_when_its_verb_changes() {
     let copy = copy_into("CREATE TABLE t (e ENUM('a'), v INT)", "CREATE TABLE t (e ENUM('a'), v TINYINT)");
     for (value, is_lenient) in [("1", true), ("1000", false)] {
@@ -216,23 +177,6 @@ fn a_statement_keeps_its_sql_mode_when_its_verb_changes() {
         assert!(sql.starts_with("REPLACE "), "{sql}");
         assert_eq!(sql.contains("sql_mode"), is_lenient, "{sql}");
     }
-}
-
-#[test]
-fn unsigned_and_byte_keys_have_their_own_order() {
-    let test = |sql, upper| TableFilter::new(&table(sql), false, vec![(Some(upper), 5), (None, 9)]).expect("chunks");
-    let is_new =
-        |test: &TableFilter<i32>, key: Value<'_>| test.applies(|read| 7 > *read, None, Some(&[key])).expect("row").new;
-    let big = test("CREATE TABLE t (a BIGINT UNSIGNED PRIMARY KEY)", Bound::of_integer(i128::from(u64::MAX) - 1));
-    assert!(is_new(&big, int(-2)));
-    assert!(!is_new(&big, int(-1)));
-    let copy = copy("CREATE TABLE t (a VARBINARY(9) PRIMARY KEY)");
-    let bound = copy.key_of(&[Some(b"ab"), Some(b"ab")]).expect("row").expect("key");
-    let bytes = test("CREATE TABLE t (a VARBINARY(9) PRIMARY KEY)", bound);
-    assert!(is_new(&bytes, Value::Bytes(b"a")));
-    assert!(is_new(&bytes, Value::Bytes(b"")));
-    assert!(!is_new(&bytes, Value::Bytes(b"aba")));
-    assert!(!is_new(&bytes, Value::Bytes(b"b")));
 }
 
 proptest! {
@@ -263,122 +207,6 @@ proptest! {
             prop_assert!(n_held <= n as usize);
             prop_assert!(chunk.upper.is_some() || n_held == 0);
         }
-    }
-
-    /// Each chunk is read at its own position, then the changes are replayed through the filter; the result must equal
-    /// the source.
-    #[test]
-    fn snapshot_and_skipped_changes_equal_the_source(
-        draws in proptest::collection::vec((0i64..12, 0i64..12, 0u8..3), 1..40),
-        bounds in proptest::collection::btree_set(0i64..12, 0..4),
-        positions in proptest::collection::vec(0usize..40, 5),
-    ) {
-        let mut states = vec![BTreeSet::new()];
-        let mut changes = Vec::new();
-        for (from, to, kind) in draws {
-            let mut rows: BTreeSet<i64> = states.last().cloned().unwrap_or_default();
-            let change = match (rows.contains(&from), rows.contains(&to), kind) {
-                (false, _, _) => (None, Some(from)),
-                (true, false, 0 | 1) => (Some(from), Some(to)),
-                (true, _, _) => (Some(from), None),
-            };
-            change.0.map(|key| rows.remove(&key));
-            change.1.map(|key| rows.insert(key));
-            states.push(rows);
-            changes.push(change);
-        }
-        let chunks = super::from_bounds(bounds.iter().map(|bound| Bound::of_integer(i128::from(*bound))).collect());
-        let read: Vec<usize> = chunks.iter().zip(&positions).map(|(_, position)| *position.min(&changes.len())).collect();
-        let mut target: BTreeSet<i64> = BTreeSet::new();
-        for (chunk, position) in chunks.iter().zip(&read) {
-            target.extend(states[*position].iter().filter(|key| holds(chunk, i128::from(**key))));
-        }
-        let map = chunks.iter().zip(&read).map(|(chunk, position)| (chunk.upper.clone(), *position)).collect();
-        let test = TableFilter::new(&table(BY_ID), false, map).expect("chunks");
-        for (index, (before, after)) in changes.iter().enumerate() {
-            let row = |key: &Option<i64>| key.map(|key| [int(key), int(0)]);
-            let (old, new) = (row(before), row(after));
-            // The n-th change leads to state n + 1.
-            let applies = test
-                .applies(|read| index + 1 > *read, old.as_ref().map(|row| &row[..]), new.as_ref().map(|row| &row[..]))
-                .expect("row");
-            if let Some(key) = before.filter(|_| applies.old) {
-                prop_assert!(target.remove(&key));
-            }
-            if let Some(key) = after.filter(|_| applies.new) {
-                prop_assert!(target.insert(key));
-            }
-        }
-        prop_assert_eq!(Some(&target), states.last());
-    }
-
-    /// exactly-once.md rule 11: a table with a second unique key whose values move is copied at several positions with
-    /// REPLACE, and then replicated in safe mode until after the newest one. The result must equal the source.
-    #[test]
-    fn moving_values_and_several_positions_equal_the_source_in_safe_mode(
-        draws in proptest::collection::vec((0i64..8, 0i64..8, 0u8..5), 1..60),
-        bounds in proptest::collection::btree_set(0i64..8, 0..3),
-        positions in proptest::collection::vec(0usize..60, 4),
-    ) {
-        type Rows = std::collections::BTreeMap<i64, i64>;
-        // (id, v) before and after, each unique in both columns.
-        let mut states = vec![Rows::new()];
-        let mut changes = Vec::new();
-        for (id, v, kind) in draws {
-            let mut rows = states.last().cloned().unwrap_or_default();
-            let is_free = |rows: &Rows, v: i64| rows.values().all(|other| *other != v);
-            let before = rows.get(&id).map(|v| (id, *v));
-            let after = match (before, kind) {
-                (None, _) => Some((id, v)),
-                (Some(_), 0) => None,
-                (Some(_), 1) => Some((v, before.map_or(0, |row| row.1))),
-                (Some(_), _) => Some((id, v)),
-            };
-            rows.remove(&id);
-            match after {
-                Some((id, v)) if rows.contains_key(&id) || !is_free(&rows, v) => continue,
-                Some((id, v)) => { rows.insert(id, v); }
-                None => {}
-            }
-            states.push(rows);
-            changes.push((before, after));
-        }
-        let replace = |rows: &mut Rows, (id, v): (i64, i64)| {
-            rows.retain(|_, other| *other != v);
-            rows.insert(id, v);
-        };
-        let chunks = super::from_bounds(bounds.iter().map(|bound| Bound::of_integer(i128::from(*bound))).collect());
-        let mut read: Vec<(usize, &Chunk)> =
-            chunks.iter().zip(&positions).map(|(chunk, at)| (*at.min(&changes.len()), chunk)).collect();
-        // Chunks are written in the order in which they were read.
-        read.sort_by_key(|(at, _)| *at);
-        let mut target = Rows::new();
-        for (at, chunk) in &read {
-            for row in states[*at].iter().filter(|(id, _)| holds(chunk, i128::from(**id))) {
-                replace(&mut target, (*row.0, *row.1));
-            }
-        }
-        let at = |chunk: &Chunk| read.iter().find(|(_, other)| *other == chunk).map_or(0, |(at, _)| *at);
-        let map = chunks.iter().map(|chunk| (chunk.upper.clone(), at(chunk))).collect();
-        let table_def = table("CREATE TABLE t (id BIGINT PRIMARY KEY, v INT, UNIQUE (v))");
-        let test = TableFilter::new(&table_def, false, map).expect("chunks");
-        for (index, (before, after)) in changes.iter().enumerate() {
-            let row = |row: &Option<(i64, i64)>| row.map(|(id, v)| [int(id), int(v)]);
-            let (old, new) = (row(before), row(after));
-            let applies = test
-                .applies(|read| index + 1 > *read, old.as_ref().map(|row| &row[..]), new.as_ref().map(|row| &row[..]))
-                .expect("row");
-            if let Some((id, _)) = before.filter(|_| applies.old) {
-                let was_there = target.remove(&id).is_some();
-                prop_assert!(was_there || applies.safe, "row {} is missing", id);
-            }
-            if let Some(row) = after.filter(|_| applies.new) {
-                let is_free = !target.contains_key(&row.0) && target.values().all(|v| *v != row.1);
-                prop_assert!(is_free || applies.safe, "{:?} collides", row);
-                replace(&mut target, row);
-            }
-        }
-        prop_assert_eq!(Some(&target), states.last());
     }
 }
 

@@ -3,6 +3,7 @@ use dm_ddl::{SqlMode, table::parse_create};
 use super::*;
 
 const BY_ID: &str = "CREATE TABLE t (id INT PRIMARY KEY, v INT)";
+const BY_TEXT: &str = "CREATE TABLE t (id VARCHAR(9) PRIMARY KEY, v INT)";
 const WIDER: &str = "CREATE TABLE t (id INT PRIMARY KEY, v INT, w INT)";
 
 fn table(sql: &str) -> Table {

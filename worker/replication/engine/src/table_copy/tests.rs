@@ -47,11 +47,18 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
         let point = ReadPoint { number: SequenceNumber(number), ..ReadPoint::default() };
         TableStream::new(TableName::new("s", "t"), TableProgress::at(point), state, UnixMillis(since))
     };
+    let mut paused = row(5, TableState::Ready, 1);
+    paused.reason.is_paused = true;
+    // A round may be copying a table that is ready.
     let detached =
-        [("a".to_owned(), row(5, TableState::Ready, 1)), ("b".to_owned(), row(5, TableState::Applied(StreamId(1)), 1))];
-    let empty = EmptyTarget::new(&detached, [].into());
+        [("a", paused), ("b", row(5, TableState::Applied(StreamId(1)), 1)), ("c", row(5, TableState::Ready, 1))]
+            .map(|(source, row)| (source.to_owned(), row));
+    let empty = EmptyTarget::new(&detached);
     let covers = |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
-    assert_eq!([("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1)].map(covers), [true, false, false, false]);
+    assert_eq!(
+        [("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1), ("c", 5, 1)].map(covers),
+        [true, false, false, false, false]
+    );
 }
 
 #[test]
