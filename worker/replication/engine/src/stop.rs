@@ -17,6 +17,9 @@ use dm_translate::Refusal;
 
 use crate::source::xa::Xid;
 
+/// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash leads to that.
+/// The table's rows are then deleted and copied again, so no other error may have this code.
+pub(crate) const INCOMPLETE_CASCADE: u32 = 60039;
 const SKIP: &str = "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 
 /// The end of a run. The engine returns no more work; a new run starts with a takeover.
@@ -214,7 +217,7 @@ impl Coded for Error {
                 "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
             ),
             Self::FkGroupApart { .. } => {
-                Code::new(60036, SyncUnit, Upstream, Level::High, "none is needed: DM copies this table again")
+                Code::new(INCOMPLETE_CASCADE, SyncUnit, Upstream, Level::High, "none is needed: DM copies this table again")
             }
             Self::XidUnreadable => Code::new(60025, SyncUnit, Upstream, Level::High, SKIP),
             Self::Map {

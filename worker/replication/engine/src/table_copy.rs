@@ -168,7 +168,7 @@ impl DueTable {
             (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
             (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
             (TargetKind::Unmarked, Rows::None, _) => Ok(Method::Insert),
-            (TargetKind::Unmarked, Rows::Inserted | Rows::Partial | Rows::Unknown, _) => {
+            (TargetKind::Unmarked, Rows::Partial | Rows::Unknown, _) => {
                 Err(self.refusal("some of its changes were never applied"))
             }
             (TargetKind::Unmarked, Rows::Keys | Rows::Replaying, None) => {

@@ -55,8 +55,6 @@ pub enum TargetRows {
     /// As `Keys`, while a stream replays key changes up to the copy's snapshot. What it has committed counts too.
     Replaying,
     None,
-    /// As `Partial`. Only earlier versions store it.
-    Inserted,
     /// A copy has begun to replace them.
     Partial,
     /// Cannot be determined from the progress, because some changes were never applied.

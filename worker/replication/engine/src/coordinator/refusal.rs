@@ -13,7 +13,10 @@ use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
-use crate::{stop::RunError, table_stream::TableState};
+use crate::{
+    stop::{INCOMPLETE_CASCADE, RunError},
+    table_stream::TableState,
+};
 
 /// Maximum number of stream restarts per table. A restart rereads the merged table, which other shards may have
 /// altered.
@@ -45,6 +48,8 @@ pub enum Reaction {
     Follow { tables: Vec<TableName>, partners: Vec<TableName> },
     /// These tables leave the stream for an [automatic copy](crate::table_stream::AutoCopy).
     Copy(Vec<TableName>),
+    /// These tables get a stale [restart marker](dm_fence::Restart), and the stream restarts.
+    RestartCopy(Vec<TableName>),
     /// The subtask stops with the stream's error.
     Fail,
 }
@@ -101,6 +106,9 @@ impl Coordinator {
             // For example, the catch-up stream's binlog was purged. The main stream can continue without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
+        if report.code == INCOMPLETE_CASCADE {
+            return Reaction::RestartCopy(tables);
+        }
         if RESOLVED_BY_COPY.contains(&report.code) {
             // The tables of an online schema change tool have no target.
             let copied: Vec<TableName> = tables.iter().filter(|it| self.target_of(it).is_some()).cloned().collect();

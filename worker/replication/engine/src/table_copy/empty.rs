@@ -6,8 +6,6 @@
 //! This supports the workaround for a merged table whose rows cannot be attributed to shards: the operator suspends all
 //! shards, empties the table, and runs `table copy` for each. A `TableStream` is the stored state of such a shard.
 
-use std::collections::BTreeMap;
-
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -18,8 +16,6 @@ use crate::table_stream::{TableStream, TargetRows};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyTarget {
     suspended: Vec<Suspension>,
-    /// Unused. Earlier versions require the field.
-    last_batches: BTreeMap<String, u64>,
 }
 
 /// Identifies one suspension of a table. It changes when a stream commits a change of the table, or a copy completes.
@@ -43,7 +39,7 @@ impl EmptyTarget {
         };
         let suspended =
             detached.iter().filter(|(_, row)| !writes(row)).map(|(source, row)| Suspension::of(source, row));
-        Self { suspended: suspended.collect(), last_batches: BTreeMap::new() }
+        Self { suspended: suspended.collect() }
     }
 
     /// Whether the table was suspended when the target was found empty, and has made no progress since.

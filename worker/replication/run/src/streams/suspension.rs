@@ -27,9 +27,6 @@ use tracing::{info, warn};
 
 use super::{StreamEnd, Streams, table_defs};
 
-/// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash leads to that.
-const INCOMPLETE_CASCADE: u32 = 60036;
-
 impl Streams {
     /// Handles a stream that has exited. Returns its error unless a restart, or suspending some tables, lets
     /// replication continue.
@@ -39,12 +36,6 @@ impl Streams {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
             Err(early_end) => return Err(early_end),
         };
-        if let Some((children, _)) = end.refused.as_ref().filter(|_| failure.report.code == INCOMPLETE_CASCADE) {
-            warn!(tables = log_field::list(children), reason = %failure.report.message, "tables are copied again");
-            self.close_stream(stream).await?;
-            let restarts = children.iter().flat_map(|it| chunk::restart(&self.ownership.target, it, Restart::Stale));
-            return self.control.write(&Vec::from_iter(restarts)).await;
-        }
         let config = &self.ownership.config;
         let failed = StreamFailure {
             stream,
@@ -79,6 +70,12 @@ impl Streams {
                 );
                 self.ddl_log.report(&[format!("{names}: needs a new copy, because the target cannot reproduce {ddl}")]);
                 return Ok(());
+            }
+            Reaction::RestartCopy(tables) => {
+                warn!(tables = log_field::list(&tables), reason = %failure.report.message, "tables are copied again");
+                self.close_stream(stream).await?;
+                let restarts = tables.iter().flat_map(|it| chunk::restart(&self.ownership.target, it, Restart::Stale));
+                return self.control.write(&Vec::from_iter(restarts)).await;
             }
             Reaction::Fail => return Err(failure.into()),
         };

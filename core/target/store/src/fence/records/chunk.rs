@@ -108,7 +108,7 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
                 n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
                 n_duplicates: column(row, TABLE, 16, "duplicate_count")?,
                 has_collided: column(row, TABLE, 17, "has_collided")?,
-                is_replicated: column::<Option<bool>>(row, TABLE, 18, "is_replicated")?.unwrap_or_default(),
+                is_replicated: column(row, TABLE, 18, "is_replicated")?,
                 snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
                 server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
             })

@@ -152,8 +152,8 @@ fn a_cascade_changes_covered_rows_or_names_the_child_that_it_cannot_reach() {
             (&(refers("t", "v", "fresh") + "; move fresh"), "UPDATE t"),
             (&(refers("done", "v", "t") + "; move t"), "DELETE t, UPDATE done"),
             (&(refers("fresh", "v", "done") + "; move done"), "UPDATE done"),
-            (&(refers("t", "id", "done") + "; move done"), r#"60036 ["t"]"#),
-            (&through_fresh, r#"60036 ["t"]"#),
+            (&(refers("t", "id", "done") + "; move done"), r#"60039 ["t"]"#),
+            (&through_fresh, r#"60039 ["t"]"#),
         ],
     );
 }
