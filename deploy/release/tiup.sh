@@ -14,8 +14,9 @@ trap 'rm -rf "$work"' EXIT
 install -D -m 644 deploy/prometheus/alerts.yml "$work/dm-master/conf/dm_worker.rules.yml"
 mkdir "$work/dm-master/scripts"
 for dashboard in deploy/grafana/*.json; do
-  # TiUP deploys Grafana 7.5, where a data source is a string.
-  sed 's/{"type": "prometheus", "uid": \("[^"]*"\)}/\1/g' "$dashboard" >"$work/dm-master/scripts/${dashboard##*/}"
+  # TiUP deploys Grafana 7.5, where a data source is a string, and which has no state timeline.
+  sed -e 's/{"type": "prometheus", "uid": \("[^"]*"\)}/\1/g' -e 's/"state-timeline"/"timeseries"/' \
+    -e 's/"color": {"mode": "fixed"}, //' "$dashboard" >"$work/dm-master/scripts/${dashboard##*/}"
 done
 for name in dm-master dm-worker dmctl; do
   install -D -t "$work/$name" "$programs/$name"

@@ -7,6 +7,7 @@
 
 mod client_name;
 mod files;
+mod server_name;
 
 use std::{
     io,

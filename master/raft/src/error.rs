@@ -200,7 +200,8 @@ const JOIN: Code = Code::new(
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Check the peer addresses and that a majority of the masters is running.",
+    "Check the peer addresses and that a majority of the masters is running. If this master has lost its data directory, first \
+     remove it: dmctl offline-member --master --name NAME",
 );
 const STORAGE: Code =
     Code::new(60104, Class::DmMaster, Scope::Internal, Level::High, "Check the disk and its free space.");

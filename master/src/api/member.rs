@@ -75,7 +75,8 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
     let log_lag = |node: u64| i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok();
-    let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("http://{addr}")] };
+    let scheme = if context.access.tls.is_some() { "https" } else { "http" };
+    let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("{scheme}://{addr}")] };
     let mut masters: Vec<pb::MasterInfo> = context
         .cluster
         .node()

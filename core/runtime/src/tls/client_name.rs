@@ -68,7 +68,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     found
 }
 
-fn rest(reader: &mut yasna::BERReaderSeq<'_, '_>) -> yasna::ASN1Result<()> {
+pub(super) fn rest(reader: &mut yasna::BERReaderSeq<'_, '_>) -> yasna::ASN1Result<()> {
     while reader.read_optional(|any| any.read_der())?.is_some() {}
     Ok(())
 }

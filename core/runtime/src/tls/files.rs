@@ -9,7 +9,7 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 
-use super::client_name::NamedClients;
+use super::{client_name::NamedClients, server_name::NamedServers};
 
 /// What both ends may speak: gRPC and, for status and metrics, HTTP/1.
 const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -106,10 +106,12 @@ impl PemFiles {
         roots: &Arc<RootCertStore>,
         chain: Vec<CertificateDer<'static>>,
     ) -> Result<ClientConfig, TlsError> {
+        let servers = NamedServers { roots: Arc::clone(roots), algorithms: provider.signature_verification_algorithms };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_safe_default_protocol_versions()
             .map_err(refused(&self.cert))?
-            .with_root_certificates(Arc::clone(roots))
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers))
             .with_client_auth_cert(chain, self.key()?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = vec![b"h2".to_vec()];

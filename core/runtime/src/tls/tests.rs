@@ -24,9 +24,9 @@ impl Authority {
         Self(Issuer::new(params, key))
     }
 
-    /// Writes `cert.pem` and `key.pem` of this name, valid for 127.0.0.1.
+    /// Writes `cert.pem` and `key.pem` of this name, valid for 127.0.0.1 and `*.peer`.
     fn sign(&self, folder: &Path, name: &str) {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned(), "*.peer".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         fs::write(folder.join("cert.pem"), params.signed_by(&key, &self.0).unwrap().pem()).unwrap();
@@ -89,6 +89,18 @@ async fn both_ends_know_each_other_by_their_authority() {
     // what comes is an alert or a reset, never a page
     let _ = plain.read_to_end(&mut answer).await;
     assert!(!String::from_utf8_lossy(&answer).contains("Release"));
+}
+
+#[tokio::test]
+async fn a_wildcard_stands_for_one_label_also_before_a_single_one() {
+    let ((_folder, _, tls), (_other, _, stranger)) = (identity("us"), identity("us"));
+    let (addr, _shutdown) = server(tls.clone()).await;
+    let accepts = async |tls: &Tls, host| tls.connect(host, TcpStream::connect(addr).await.unwrap()).await.is_ok();
+    assert!(accepts(&tls, "pod-0.PEER").await);
+    assert!(!accepts(&stranger, "pod-0.peer").await);
+    for host in ["peer", "a.b.peer", "pod-0.other", "pod-0.peer.com", "127.0.0.2"] {
+        assert!(!accepts(&tls, host).await, "{host}");
+    }
 }
 
 #[tokio::test]
