@@ -51,6 +51,8 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     on(0..1, "DELETE FROM users WHERE id = 1; TRUNCATE log_1; UPDATE log_2 SET id = 2").await?;
     has("orders", "id, v", "m-1:s_1 2,m-2:s_1 1 2,m-2:s_1 2 1,m-2:s_2 1 2,m-2:s_2 2 1").await?;
     has("log", "id", "m-1:s_1.log_2 2,m-2:s_1.log_1 1,m-2:s_1.log_2 1,m-2:s_2.log_1 1,m-2:s_2.log_2 1").await?;
+    on(0..1, "RENAME TABLE log_2 TO log_9, log_1 TO log_2, log_9 TO log_3; UPDATE log_3 SET id = 3").await?;
+    has("log WHERE shard LIKE 'm-1%'", "id", "m-1:s_1.log_3 3").await?;
 
     for ddl in [
         "ALTER TABLE users ADD UNIQUE (n)",

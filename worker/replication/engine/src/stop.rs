@@ -216,9 +216,13 @@ impl Coded for Error {
                 Level::High,
                 "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
             ),
-            Self::FkGroupApart { .. } => {
-                Code::new(INCOMPLETE_CASCADE, SyncUnit, Upstream, Level::High, "none is needed: DM copies this table again")
-            }
+            Self::FkGroupApart { .. } => Code::new(
+                INCOMPLETE_CASCADE,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "none is needed: DM copies this table again",
+            ),
             Self::XidUnreadable => Code::new(60025, SyncUnit, Upstream, Level::High, SKIP),
             Self::Map {
                 source:

@@ -175,7 +175,7 @@ impl DdlPlanner<'_> {
                         renames.extend(Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()));
                         parts
                     }
-                    None => Vec::new(),
+                    None => self.rename_shard(&written_out)?,
                 };
                 // Text that is invalid in its charset is an error only if some of it would reach the target.
                 if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && plan.shards.is_empty()) {

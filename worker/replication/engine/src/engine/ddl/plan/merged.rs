@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker};
 use dm_fence::DdlEffect;
-use dm_model::TableName;
+use dm_model::{TableName, name::quote_identifier};
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_schema::changed_tables::changed_tables;
 use dm_shard::Execution;
@@ -206,38 +206,48 @@ impl DdlPlanner<'_> {
     /// Turns TRUNCATE of a shard into a DELETE of its rows. Skips it with a warning unless extracted columns identify
     /// them.
     fn truncate_shard(&self, table: &TableName, target: TableName, plan: &mut DdlPlan) -> Vec<Part> {
-        let Config { router, source, merges, .. } = self.config;
-        let mark = |table: &TableName| {
-            let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
-            Some(routed.extracted)
-        };
-        // A shard's mark is the values of its extracted columns. Deleting by it is safe only if no other shard, of this
-        // source or another, can have the same mark (`distinguish`).
-        let mut marks = ShardMarks::default();
-        let known = self.existing.of_target(&target).map(|(shard, _)| shard);
-        for (shard, mark) in self.table_defs.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
-        {
-            marks.add(shard, &target, &mark);
-        }
-        let in_other_sources =
-            self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
-        let is_own = marks.distinguish(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
-        let Some(own) = mark(table).filter(|_| is_own) else {
+        let Some(own) = self.own_mark(table, &target) else {
             plan.warnings
                 .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
             return Vec::new();
         };
-        vec![Part {
-            sql: format!("DELETE FROM {target} WHERE {}; COMMIT", mark_condition(&own)),
-            targets: vec![target],
-            target_schemas: Vec::new(),
-            effect: DdlEffect::Repeatable,
-            zone_use: ZoneUse::Nothing,
-            ignorable: &[],
-            if_unsupported: None,
-            n_fallbacks: 0,
-            converts_charset: false,
-        }]
+        vec![repeatable_dml(&format!("DELETE FROM {target} WHERE {}", mark_condition(&own)), target.clone())]
+    }
+
+    /// Turns a RENAME within one target into an UPDATE of the shard's mark, by which later changes find its rows.
+    pub(super) fn rename_shard(&self, piece: &Piece) -> Result<Vec<Part>, Error> {
+        let names = piece.target().zip(piece.renamed_to());
+        let Some((from, to)) = names.filter(|_| !self.is_view(piece)) else { return Ok(Vec::new()) };
+        let (Some(target), Some(_)) = (self.target_of(&from)?, self.target_of(&to)?) else { return Ok(Vec::new()) };
+        let marks = self.own_mark(&from, &target).zip(self.mark(&to, &target));
+        let Some((old, new)) = marks.filter(|(old, new)| old != new && !new.is_empty()) else { return Ok(Vec::new()) };
+        // The target's own timestamps must not change with the mark.
+        let kept = self.projected_table(&from).into_iter().flat_map(|table| {
+            let automatic = table.columns.iter().filter(|column| column.on_update.is_some());
+            Vec::from_iter(automatic.map(|column| format!("{0} = {0}", quote_identifier(&column.name))))
+        });
+        let set = Vec::from_iter(new.chunks(1).map(mark_condition).chain(kept)).join(", ");
+        Ok(vec![repeatable_dml(&format!("UPDATE {target} SET {set} WHERE {}", mark_condition(&old)), target.clone())])
+    }
+
+    /// A shard's mark is the values of its extracted columns.
+    fn mark(&self, table: &TableName, target: &TableName) -> Option<Vec<(String, String)>> {
+        let routed = self.config.router.route_table(table, self.config.source.as_str()).ok()?;
+        (routed.table == *target).then_some(routed.extracted)
+    }
+
+    /// The shard's mark, if no other shard, of this source or another, can have the same.
+    fn own_mark(&self, table: &TableName, target: &TableName) -> Option<Vec<(String, String)>> {
+        let Config { router, merges, .. } = self.config;
+        let mut marks = ShardMarks::default();
+        let known = self.existing.of_target(target).map(|(shard, _)| shard);
+        for shard in self.table_defs.names().chain(known).chain([table]) {
+            self.mark(shard, target).into_iter().for_each(|mark| marks.add(shard, target, &mark));
+        }
+        let in_other_sources =
+            self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
+        let is_own = marks.distinguish(router, table, target, OtherWriters { in_this_source: true, in_other_sources });
+        self.mark(table, target).filter(|_| is_own)
     }
 
     /// Whether the target database of `schema` also holds a merged table, or tables of other sources or databases.
@@ -275,6 +285,20 @@ impl DdlPlanner<'_> {
                 Err(Error::MaybeMerged { table: table.clone(), target: target.clone(), other: (*other).clone() })
             }
         }
+    }
+}
+
+fn repeatable_dml(sql: &str, target: TableName) -> Part {
+    Part {
+        sql: format!("{sql}; COMMIT"),
+        targets: vec![target],
+        target_schemas: Vec::new(),
+        effect: DdlEffect::Repeatable,
+        zone_use: ZoneUse::Nothing,
+        ignorable: &[],
+        if_unsupported: None,
+        n_fallbacks: 0,
+        converts_charset: false,
     }
 }
 

@@ -89,7 +89,7 @@ impl DdlPlanner<'_> {
     }
 
     /// Whether the piece is a RENAME TABLE of a view. Views are not replicated.
-    fn is_view(&self, piece: &Piece) -> bool {
+    pub(super) fn is_view(&self, piece: &Piece) -> bool {
         let (StatementKind::RenameTable, Some(from), Some(to)) = (piece.kind(), piece.target(), piece.renamed_to())
         else {
             return false;
