@@ -88,7 +88,8 @@ impl Prometheus {
         for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
             let _has_fired = self.has_data(alert).await?;
             // The back-off has series only during the copy, which may fall between two scrapes.
-            for comparison in alert.split(" or ").filter(|it| !it.contains("throttle_active")) {
+            let comparisons = alert.split(" or ").flat_map(|it| it.split(" unless on (task, source_id) "));
+            for comparison in comparisons.filter(|it| !it.contains("throttle_active")) {
                 queries.push(comparison.rsplitn(3, ' ').nth(2).context("remove a threshold")?.to_owned());
             }
         }

@@ -234,7 +234,8 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     let tables =
         [("a", columns, "n, -n, 0"), ("b", columns, "n, n, 1"), ("c", columns, "n, n, 2"), ("d", columns, "n, n, 3")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
-    let run = start(&mut pair, 100, SHORT, "").await?;
+    // One reader begins no table but `a`, into however many chunks that is split.
+    let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), "").await?;
     next_round(&pair, &run).await?;
     for (script, n_restarts) in [
         ("ALTER TABLE a DROP KEY vu, ADD w INT DEFAULT 5 FIRST; UPDATE a SET w = id", 0),

@@ -196,8 +196,9 @@ impl Play<'_> {
     }
 
     async fn copy_partly(&mut self) -> Result<()> {
+        // A table to which cascades pass through `late` is not begun before it, and so is named `late_…`.
         const ONLY_LATE: &str =
-            "SELECT COUNT(DISTINCT src_table) = 1 FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
+            "SELECT MIN(src_table LIKE 'late%') FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
         let pair = self.pair;
         let gate = Gate::close_to_table(&pair.target, "t", "late").await?;
         self.workers.start(Start::Copy, &self.target).await?;

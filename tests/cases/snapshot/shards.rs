@@ -226,7 +226,7 @@ async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
     let mark = "extract-table: {table-regexp: 's(.*)', target-column: shard}";
-    for (schema, mark, n_restarts) in [("unmarked", "", 0), ("marked", mark, 1)] {
+    for (schema, mark, n_views) in [("unmarked", "", 2), ("marked", mark, 1)] {
         pair.lines = format!(
             "routes: {{r: {{schema-pattern: {schema}, table-pattern: 's*', target-schema: {schema}, target-table: m, {mark}}}}}\n"
         );
@@ -249,8 +249,12 @@ async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<
         pair.on_source(&[&format!("DELETE FROM {schema}.s2 WHERE id IN (101, 30000)")]).await?;
         let second = pair.run(schema, 2, "threads: 1")?;
         pair.catch_up(&second).await?;
-        ensure!(second.cell.read().progress.restarted_tables.len() == n_restarts, "{schema}");
-        ensure!(pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.m")).await? == 29_998, "{schema}");
+        let views = format!(
+            "SELECT COUNT(DISTINCT snap_off) FROM dm_meta.dm_snapshot_chunk WHERE src_schema = '{schema}' AND src_table = 's2'"
+        );
+        ensure!(pair.target.number(&views).await? == n_views, "{schema}");
+        let n_rows = pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.m")).await?;
+        ensure!(n_rows == 29_998, "{schema}: {n_rows} rows");
         second.drain().await?;
     }
     Ok(())
