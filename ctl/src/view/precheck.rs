@@ -70,7 +70,8 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
 fn verdict(detail: &Value) -> String {
     let [total, n_failed, n_warned] =
         ["total", "failed", "warning"].map(|key| detail["summary"][key].as_u64().unwrap_or(0));
-    let hint = |n| format!(" Not shown: {n}. `check-task --warn 100 --error 100` shows more findings.");
+    let hint =
+        |n| format!(" Not shown: {n}. With a task file, `check-task --warn 100 --error 100` shows more findings.");
     let more = detail["omitted"].as_u64().map(hint).unwrap_or_default();
     match n_failed {
         0 => good(format!("Precheck passed, with warnings in {n_warned} of {total} checks.{more}")),

@@ -144,7 +144,7 @@ fn source_reason(place: &Explanation, placed: Option<(Millis, String)>, is_unset
         text.push_str(&format!("; placed {} s ago: {reason}", ago.0 / 1000));
     }
     if is_unsettled {
-        text.push_str("; stays there to even out loads until its subtasks replicate without an error");
+        text.push_str("; stays there to even out loads until its tasks replicate without an error");
     }
     text
 }

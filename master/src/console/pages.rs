@@ -44,7 +44,9 @@ pub(super) async fn manual(visit: Visit, uri: Uri) -> Response {
     let path = uri.path().strip_prefix("/dashboard/manual/").filter(|it| !it.is_empty()).unwrap_or("SUMMARY.md");
     let page = MANUAL.iter().find(|it| it.0 == path).ok_or_else(|| Failure::not_found("this page of the manual"));
     let frame = Frame { url: Url::new("manual/"), ..visit.frame() };
-    visit.respond(page.map(|(_, markdown)| Html(dm_web::manual::render(&frame, markdown))))
+    // The table of contents ends where the developers' pages begin.
+    let markdown = page.map(|(_, text)| text.split_once("<!-- book.css").map_or(*text, |(for_users, _)| for_users));
+    visit.respond(markdown.map(|markdown| Html(dm_web::manual::render(&frame, markdown))))
 }
 
 pub(super) async fn unknown(visit: Visit) -> Response {

@@ -173,7 +173,7 @@ pub(crate) async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparis
             if (source_idx == OWN && progress.is_detached(&shard.name))
                 || detached.iter().any(|it| covers(it, &shard.name))
             {
-                return Err(Error::Waiting(format!("{} to return to the main stream", shard.name)));
+                return Err(Error::Waiting(format!("{} to catch up with the other tables", shard.name)));
             }
             count += progress.n_detachments(&shard.name);
         }

@@ -322,6 +322,6 @@ impl<'a> Session<'a> {
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));
         let stuck = stuck.map(|table| format!("an uninterrupted scan of {table}"));
-        detached.map(|table| format!("{table} to return to the main stream")).or_else(deferred).or(stuck)
+        detached.map(|table| format!("{table} to catch up with the other tables")).or_else(deferred).or(stuck)
     }
 }

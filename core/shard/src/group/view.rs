@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::Piece;
+use dm_ddl::{EventKind, Piece};
 use dm_model::TableName;
 
 use super::{Group, TaskSettings};
@@ -23,7 +23,7 @@ impl LockView {
     /// The waiting DDL as the missing shard `table` has to run it in its source.
     ///
     /// `None` if that would not end the wait, as when the shards contradict each other. Also `None` if the statements
-    /// are truncated, or name another table, whose name in that source is not known.
+    /// are truncated, or name another table, whose name in that source is not known, or would delete its rows.
     pub fn statements_for(&self, table: &TableName) -> Option<Vec<String>> {
         let awaits_same_ddl = self.workaround == EXECUTE || self.reason.ends_with(MINORITY);
         if self.since.is_none() || !awaits_same_ddl || self.reason.contains(AT_OTHER_DDL) {
@@ -32,7 +32,10 @@ impl LockView {
         let renamed = |sql: &String| {
             let pieces = parse(&self.target, sql, 0).filter(|_| !sql.ends_with('…'))?;
             let is_alone = pieces.iter().flat_map(Piece::tables).all(|(_, name)| name == self.target);
-            is_alone.then(|| Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone()))))
+            let kinds = [EventKind::DropTablePartition, EventKind::TruncateTablePartition];
+            let deletes_rows = pieces.iter().filter_map(|it| it.event_kind(None)).any(|it| kinds.contains(&it));
+            (is_alone && !deletes_rows)
+                .then(|| Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone()))))
         };
         Some(self.statements.iter().map(renamed).collect::<Option<Vec<_>>>()?.concat())
     }

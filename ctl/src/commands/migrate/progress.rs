@@ -322,7 +322,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     }
     if let Some(sync) = subtask.replication() {
         for it in &sync.detached_tables {
-            lines.push(("Detached", format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command)));
+            lines.push(("Table", format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command)));
         }
     }
     lines

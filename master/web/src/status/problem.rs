@@ -86,10 +86,12 @@ pub(crate) fn suggested(
     verbs.sort_by_key(|(at, verb)| (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at));
     // With the position, a click on an outdated page cannot affect a later statement.
     let position = parts.position.trim_matches(['(', ')']).replace(", ", ":");
+    let id = proposed_repair(&error.workaround);
     let action = |verb: &'static Verb| {
-        let verb = if verb.name == REPAIR.name { &REPAIR_ALL } else { verb };
+        let verb = if verb.name == REPAIR.name && id.is_none() { &REPAIR_ALL } else { verb };
         let takes = |name: &str| verb.arguments.contains(&name) || verb.options.contains(&name);
         let known = scope.iter().copied().chain([("binlog-pos", position.as_str()), ("mode", "full")]);
+        let known = known.chain(id.filter(|_| verb.name == REPAIR.name).map(|id| ("id", id)));
         let action =
             known.filter(|(name, _)| takes(name)).fold(Action::new(verb), |it, (name, value)| it.with(name, value));
         match proposed_statements(&error.workaround) {
@@ -99,6 +101,12 @@ pub(crate) fn suggested(
         }
     };
     verbs.into_iter().map(|(_, verb)| verb).map(action).collect()
+}
+
+/// The difference that a `validation repair` command in a workaround names, if it names exactly one.
+fn proposed_repair(workaround: &str) -> Option<&str> {
+    let (_task, ids) = workaround.split_once("`dmctl validation repair ")?.1.split_once('`')?.0.split_once(' ')?;
+    ids.parse::<u64>().is_ok().then_some(ids)
 }
 
 /// The statements of a complete `binlog replace` command in a workaround.

@@ -15,8 +15,7 @@ use crate::{
 const MAX_SOURCES: usize = 64;
 /// Before a login, neither the server's version nor the databases are known. `dm_preflight::grants` is exact.
 const SOURCE_PRIVILEGES: &str = "SELECT, RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT";
-const TARGET_PRIVILEGES: &str =
-    "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, TRIGGER, PROCESS";
+const TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, TRIGGER";
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
     ("REQUIRED", "Required"),
@@ -110,13 +109,22 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             }
             details open[idx == 0 || idx == n_sources] data-grants {
                 summary { "Privileges" }
-                (ui::code(&format!("GRANT {} ON *.* TO 'dm'@'%';", if idx == n_sources { TARGET_PRIVILEGES } else { SOURCE_PRIVILEGES })))
+                (ui::code(&if idx == n_sources { target_grants() } else { grant(SOURCE_PRIVILEGES, "*") }))
                 small { "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
             }
             (tls(&id, login))
         }
     };
     ui::card(&id, &title, tools, body)
+}
+
+/// Writing to `*.*` would include the grant tables.
+fn target_grants() -> String {
+    [grant("PROCESS", "*"), grant(TARGET_PRIVILEGES, "dm_meta"), grant(TARGET_PRIVILEGES, "your_database")].join("\n")
+}
+
+fn grant(privileges: &str, database: &str) -> String {
+    format!("GRANT {privileges} ON {database}.* TO 'dm'@'%';")
 }
 
 fn tls(id: &str, login: &Login) -> Markup {

@@ -58,7 +58,7 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
         form.stack method="post" action=(wizard.url(Step::Routes)) {
             (default_button())
             (ui::card("merges", "Merge shards", "", merges))
-            (ui::card("options", "Task", "", task))
+            (ui::card("task-settings", "Task", "", task))
             div.buttons.ends {
                 button.button name="do" value="back" { "Back" }
                 button.button.primary data-next { "Check and review" }

@@ -36,7 +36,7 @@ pub const CANNOT_CREATE: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "RawCause has what the target said. Fix that, or create the target table manually with a definition that the target accepts, then `resume-task`.",
+    "The cause has what the target said. Fix that, or create the target table manually with a definition that the target accepts, then `resume-task`.",
 );
 /// The copy would lack rows that replication does not bring.
 const PREPARED: Code = Code::new(

@@ -57,7 +57,7 @@ use crate::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs}
 /// subtask pauses, and the supervisor tries again with its own backoff.
 const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
-const REFUSED: &str = "RawCause has what the target said: fix that there, then `resume-task`.";
+const REFUSED: &str = "The cause has what the target said: fix that there, then `resume-task`.";
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
 
 /// What an applier is given to do.

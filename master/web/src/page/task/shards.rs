@@ -63,7 +63,10 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
                 tbody { @for (_, it) in rows { (row(frame, lock, it)) } }
             }
             div.pad.stack {
-                p.muted { "If the awaited shards will never run the DDL, end the wait. You see the consequences first." }
+                p.muted {
+                    @if lock.since.is_empty() { "No shard waits, so no action is needed. " }
+                    "If the awaited shards will never run the DDL, unlock it. You see the consequences first."
+                }
                 @if let Some(unlock) = unlock { (ui::fixes(frame, &[unlock])) } @else { (ui::command(&lock.command)) }
             }
         }

@@ -5,7 +5,7 @@ use dm_row::mapping::Mapping;
 use super::Shared;
 
 /// For a DDL, such as ADD UNIQUE.
-pub(super) const IN_DDL: &str = "Rows of the target table are duplicates under the key that RawCause names. Find them \
+pub(super) const IN_DDL: &str = "Rows of the target table are duplicates under the key that the cause names. Find them \
     with GROUP BY on its columns, fix those that differ from the source, and run `resume-task`. If none differs, use \
     `binlog replace` with a key that is not unique.";
 
@@ -13,6 +13,9 @@ const BETWEEN_SHARDS: &str = "The target has a row with this key, which may be a
     key in the target, or extend it by a column in which the rows differ, then `resume-task`. Delete the row only \
     if no source has it. For a new task, \
     `dmctl migrate --shard-column shard` adds such a column.";
+
+const WITHIN_SHARD: &str = "The target has a row of this shard with this key, perhaps from a dropped table of the same \
+    name. Replace the shard's rows with `table copy`.";
 
 const EARLY_START: &str =
     " If the task began before changes that the target already has, set `safe-mode-duration` in `syncers`.";
@@ -24,6 +27,10 @@ pub(super) fn of_row(mapping: &Mapping, general: &str, shared: &Shared) -> Strin
     let may_be_merged = mapping.is_shard()
         || ownership.others.name_table(mapping.target())
         || ownership.rules.router.names_table(mapping.target(), &ownership.rules.block_allow);
-    let advice = if may_be_merged { BETWEEN_SHARDS } else { general };
+    let advice = match ownership.rules.router.shard_column(mapping.source()) {
+        Some(_) => WITHIN_SHARD,
+        None if may_be_merged => BETWEEN_SHARDS,
+        None => general,
+    };
     mapping.with_collation_hint(advice) + if ownership.config.mode.has_load() { "" } else { EARLY_START }
 }
