@@ -267,6 +267,30 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     Ok(())
 }
 
+/// The view would show the tool's table as it was before the swap. With more than 20 tables, no InnoDB id is compared.
+#[tokio::test]
+async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<()> {
+    const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+    let mut pair = servers(ServerKind::MySql, ServerKind::MariaDb, true, &[("big", COLUMNS, "n, n")]).await?;
+    let small = Vec::from_iter((0..21).map(|n| format!("CREATE TABLE app.small{n} ({COLUMNS})")));
+    pair.on_source(&Vec::from_iter(small.iter().map(String::as_str))).await?;
+    // `create_time` is exact to a second.
+    pair.on_source(&["DO SLEEP(1)"]).await?;
+    pair.instance = "mydumper: {threads: 1, max-view-age: 2s}".to_owned();
+    pair.sections = "online-ddl: true\nthrottle: {copy-rows-per-second: 100}".to_owned();
+    let run = pair.spawn().await?;
+    next_round(&pair, &run).await?;
+    pair.on_source(&["CREATE TABLE app._big_gho LIKE app.big", "ALTER TABLE app._big_gho ADD KEY (v)"]).await?;
+    next_round(&pair, &run).await?;
+    let swap = "RENAME TABLE big TO _big_del, _big_gho TO big";
+    pair.on_source(&["USE app", "INSERT INTO _big_gho SELECT * FROM big", swap, "DROP TABLE _big_del"]).await?;
+    next_round(&pair, &run).await?;
+    run.drain().await?;
+    pair.sections = "online-ddl: true".to_owned();
+    let run = pair.spawn().await?;
+    pair.settle_same(&run, &["app"]).await
+}
+
 #[tokio::test]
 async fn a_filter_keeps_deleted_rows_that_were_copied() -> Result<()> {
     const FILTER: &str = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}";

@@ -89,9 +89,13 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             Bottleneck::new(Cause::Copy, "The worker checks all files of the dump before it loads the first row.")
         }
         Measured::Indexing { n_done, n_tables, running } => indexes::explain(*n_done, *n_tables, running),
-        Measured::CopyBlocked(sessions) => {
-            Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {sessions}."))
-                .advise("Let these sessions finish, or kill them.")
+        Measured::CopyBlocked(awaited) => {
+            let advice = if awaited.starts_with("the replica ") {
+                "If it does not catch up, check SHOW REPLICA STATUS there."
+            } else {
+                "Let these sessions finish, or kill them."
+            };
+            Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {awaited}.")).advise(advice)
         }
         Measured::Copying(copying) => copying.explain(),
         Measured::InRound(copy, replication) => rounds::in_round(explain(copy), replication),

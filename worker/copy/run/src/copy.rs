@@ -51,8 +51,7 @@ pub(super) use self::{duplicates::DuplicateRules, jobs::Jobs, segments::SegmentQ
 use self::{jobs::Next, small_chunks::SmallChunks};
 use crate::{
     error::Error,
-    identity,
-    identity::{IdCheck, TableIdentity},
+    identity::{CreateTimes, IdCheck, TableIdentity},
     pages::{AfterRow, Pages},
     source::{MAX_KEY_BYTES, values},
 };
@@ -99,6 +98,7 @@ pub(super) struct CopyRound {
     pub(super) n_shrinks: u32,
     pub(super) scans: SharedScans,
     pub(super) jobs: Jobs,
+    pub(super) create_times: CreateTimes,
     pub(super) id_check: IdCheck,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
@@ -298,9 +298,12 @@ async fn read_page(
     tx: &mut BatchSender,
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
-    let now = identity::created(reader, &chunk.table).await.map_err(ReadEnd::of)?;
+    let is_same = match Box::pin(round.create_times.is_same(reader, &chunk.table, &table.identity)).await {
+        Err(Error::Read(error)) => Err(ReadEnd::of(error)),
+        is_same => is_same.map_err(ReadEnd::Failed),
+    }?;
     let (ids, checks_id_first) = (&round.id_check, round.id_check.is_cheap());
-    if !now.is_some_and(|now| now.may_be(&table.identity))
+    if !is_same
         || (checks_id_first && !ids.matches(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)?)
     {
         return Err(ReadEnd::Changed);

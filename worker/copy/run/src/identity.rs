@@ -10,9 +10,11 @@ use std::{
 };
 
 use dm_copy_plan::revision::SameTable;
-use dm_model::TableName;
-use dm_mysql::{schema::innodb_name, text::literal};
+use dm_feed::Source;
+use dm_model::{Flavor, TableName};
+use dm_mysql::{Connector, schema::innodb_name, text::literal};
 use mysql_async::{Conn, prelude::Queryable};
+use tokio::sync::Mutex;
 use tracing::debug;
 
 use crate::error::Error;
@@ -46,7 +48,7 @@ impl TableIdentity {
     }
 }
 
-/// All tables as they are now: these lists of the server do not depend on the connection's view.
+/// All tables as they are now. `conn` must not have a view.
 pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
     let sql = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema \
                NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
@@ -60,17 +62,60 @@ pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIden
     Ok(times.into_iter().map(identity).collect())
 }
 
-/// Acquires the table's metadata lock, and returns when the table was altered last. MariaDB shows new columns to an
-/// older view, with values that never existed.
-pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option<TableIdentity>, mysql_async::Error> {
-    let sql = format!(
-        "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {} \
-         AND NOT EXISTS (SELECT 1 FROM {table} WHERE FALSE)",
-        literal(&table.schema),
-        literal(&table.table)
-    );
-    let created: Option<Option<String>> = conn.query_first(sql).await?;
-    Ok(created.map(|created| TableIdentity { created, number: None }))
+/// Reads the current `create_time` of tables for the readers of one view.
+///
+/// An older view of MariaDB shows new columns with values that never existed. On both servers it shows a table that has
+/// taken the name since, such as that of gh-ost, with the rows that it had back then.
+#[derive(Debug)]
+pub(super) struct CreateTimes {
+    /// MySQL's data dictionary is transactional, so a reader would get the `create_time` of its view.
+    outside_view: Option<(Connector, Mutex<Option<Conn>>)>,
+}
+
+impl CreateTimes {
+    pub(super) fn new(source: &Source) -> Self {
+        Self { outside_view: (source.flavor == Flavor::MySql).then(|| (source.rows.clone(), Mutex::default())) }
+    }
+
+    /// Acquires the table's metadata lock for `reader`, and returns whether the table may still be `identity`.
+    ///
+    /// # Errors
+    /// [`Error::Read`] if `reader` fails, also because the table is gone.
+    pub(super) async fn is_same(
+        &self,
+        reader: &mut Conn,
+        table: &TableName,
+        identity: &TableIdentity,
+    ) -> Result<bool, Error> {
+        let sql = format!(
+            "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+            literal(&table.schema),
+            literal(&table.table)
+        );
+        let lock = format!("SELECT 1 FROM {table} WHERE FALSE");
+        let created = match &self.outside_view {
+            None => reader.query_first(format!("{sql} AND NOT EXISTS ({lock})")).await.map_err(Error::Read)?,
+            Some((source, conn)) => {
+                reader.query_drop(lock).await.map_err(Error::Read)?;
+                query(source, &mut *conn.lock().await, &sql).await?
+            }
+        };
+        Ok(created.is_some_and(|created| TableIdentity { created, number: None }.may_be(identity)))
+    }
+}
+
+/// Replaces a connection that the server has closed during a long scan, or whose last query was cancelled.
+async fn query(source: &Connector, idle: &mut Option<Conn>, sql: &str) -> dm_mysql::Result<Option<Option<String>>> {
+    if let Some(mut conn) = idle.take()
+        && let Ok(created) = conn.query_first(sql).await
+    {
+        *idle = Some(conn);
+        return Ok(created);
+    }
+    let mut conn = source.connect().await?;
+    let created = conn.query_first(sql).await.map_err(dm_mysql::Error::query("read a table's create_time"))?;
+    *idle = Some(conn);
+    Ok(created)
 }
 
 /// Compares InnoDB ids during a round, because tables that were created in the same second can swap names without a

@@ -43,7 +43,7 @@ use crate::{
     Round, RoundKind, View,
     copy::{CopyRound, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
     error::Error,
-    identity::IdCheck,
+    identity::{CreateTimes, IdCheck},
     planned_table::{PlannedTable, RoutedTable},
     show_duplicates, target,
 };
@@ -283,6 +283,7 @@ impl Round<'_> {
             stop,
             filter: self.options.filter.clone(),
             snapshot_position,
+            create_times: CreateTimes::new(&self.ownership.source),
             id_check: IdCheck::new(tables.len()),
             tables,
             duplicates,

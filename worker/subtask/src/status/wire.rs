@@ -91,7 +91,9 @@ fn copy_restarts(view: &StatusView) -> Option<String> {
     let tables = view.progress.restarted_tables.iter().take(MAX_TABLES);
     let lines = tables
         .map(|(table, (n_restarts, reason))| format!("{table} started over (attempt {}): {reason}", n_restarts + 1));
-    Some(Vec::from_iter(lines).join("\n")).filter(|text| !text.is_empty())
+    let failed =
+        view.progress.round_error.iter().map(|error| format!("the copy has failed, and is tried again: {error}"));
+    Some(Vec::from_iter(failed.chain(lines)).join("\n")).filter(|text| !text.is_empty())
 }
 
 fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {

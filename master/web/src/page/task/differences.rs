@@ -141,6 +141,10 @@ fn values(row: &pb::ValidationError) -> Markup {
     };
     html! {
         @if columns.len() > MAX_OPEN_COLUMNS { details { summary { (plural(columns.len(), "column")) } (table) } } @else { (table) }
-        @if row.src_data == row.dst_data { small { "Long values are shortened, and differ after the part that is shown." } }
+        @if row.src_data == row.dst_data && row.kind == "changed" {
+            small { "Long values are shortened, and differ after the part that is shown." }
+        } @else if row.src_data == row.dst_data {
+            small { "Both tables have this row, but not equally often." }
+        }
     }
 }

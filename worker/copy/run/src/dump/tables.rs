@@ -2,6 +2,8 @@
 //!
 //! Definitions are not part of a snapshot. They are read before and after it is opened, and again after each chunk.
 
+use std::sync::Arc;
+
 use dm_copy_plan::revision::same_rows;
 use dm_ddl::table::Table;
 use dm_feed::{Source, read_view};
@@ -11,7 +13,12 @@ use dm_subtask::{config::ResolvedSubtask, context::UnitContext};
 use mysql_async::Conn;
 use tracing::info;
 
-use crate::{error::Error, identity, identity::TableIdentity, options::SnapshotConsistency, source, view};
+use crate::{
+    error::Error,
+    identity::{self, CreateTimes, TableIdentity},
+    options::SnapshotConsistency,
+    source, view,
+};
 
 /// How often DDL may interfere with opening the snapshot before the subtask backs off.
 const TRIES: u32 = 5;
@@ -30,6 +37,7 @@ pub(super) struct SourceTable {
     pub(super) table_def: Table,
     complete_def: Table,
     identity: TableIdentity,
+    create_times: Arc<CreateTimes>,
 }
 
 impl Snapshot {
@@ -44,12 +52,13 @@ impl Snapshot {
         if source.facts.log_bin {
             read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
         }
+        let create_times = Arc::new(CreateTimes::new(&source));
         for _ in 0..TRIES {
-            let before = read_tables(&mut conn, resolved).await?;
+            let before = read_tables(&mut conn, resolved, &create_times).await?;
             let databases = read_databases(&mut conn, resolved, &before).await?;
             let names: Vec<TableName> = before.iter().map(|table| table.entry.name.clone()).collect();
             let view = view::open(&source, &context.cell, n_readers, consistency, &names).await?;
-            let tables = read_tables(&mut conn, resolved).await?;
+            let tables = read_tables(&mut conn, resolved, &create_times).await?;
             if before.len() == tables.len()
                 && before.iter().zip(&tables).all(|(before, after)| before.is_same(after))
                 && databases == read_databases(&mut conn, resolved, &tables).await?
@@ -67,10 +76,8 @@ impl SourceTable {
     /// Checks that the table is unchanged while `reader` still holds its metadata lock, then releases the lock.
     pub(super) async fn release(&self, reader: &mut Conn) -> Result<(), Error> {
         let name = &self.entry.name;
-        let identity = identity::created(reader, name).await.map_err(Error::Read)?;
-        let now = identity.zip(source::table_def(reader, name).await?);
-        if now
-            .is_some_and(|(identity, (_, def))| identity.may_be(&self.identity) && same_rows(&def, &self.complete_def))
+        if Box::pin(self.create_times.is_same(reader, name, &self.identity)).await?
+            && source::table_def(reader, name).await?.is_some_and(|(_, def)| same_rows(&def, &self.complete_def))
         {
             read_view::release(reader).await.map_err(Error::Read)
         } else {
@@ -85,7 +92,11 @@ impl SourceTable {
     }
 }
 
-async fn read_tables(conn: &mut Conn, resolved: &ResolvedSubtask) -> Result<Vec<SourceTable>, Error> {
+async fn read_tables(
+    conn: &mut Conn,
+    resolved: &ResolvedSubtask,
+    create_times: &Arc<CreateTimes>,
+) -> Result<Vec<SourceTable>, Error> {
     let entries = source::list(conn, &resolved.rules, resolved.online_ddl.as_ref()).await?;
     let mut identities = identity::all(conn).await?;
     let mut tables = Vec::with_capacity(entries.len());
@@ -99,7 +110,14 @@ async fn read_tables(conn: &mut Conn, resolved: &ResolvedSubtask) -> Result<Vec<
         let create_sql = ignored.create_sql(&entry.name, &create_sql)?.into_owned();
         let table_def = ignored.of(&entry.name).table(&complete_def).into_owned();
         let identity = identities.remove(&entry.name).unwrap_or_default();
-        tables.push(SourceTable { entry, create_sql, table_def, complete_def, identity });
+        tables.push(SourceTable {
+            entry,
+            create_sql,
+            table_def,
+            complete_def,
+            identity,
+            create_times: Arc::clone(create_times),
+        });
     }
     Ok(tables)
 }

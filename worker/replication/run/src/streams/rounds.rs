@@ -160,6 +160,12 @@ impl Rounds {
         }
     }
 
+    /// Why the full copy is not advancing, if a round has failed.
+    pub(super) fn first_copy_error(&self) -> Option<String> {
+        let (error, _) = self.failure.as_ref().filter(|_| self.is_first_copy && self.copying().is_none())?;
+        Some(format!("{} (error {}). {}", error.message, error.code, error.workaround))
+    }
+
     /// A sentence for `query-status`.
     pub(super) fn progress_of(&self, table: &TableName) -> String {
         match (self.copier.rows_of(table), &self.failure) {

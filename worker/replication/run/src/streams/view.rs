@@ -99,6 +99,7 @@ impl Streams {
         let validation = self.ownership.validator.status();
         let behind = self.core.rows().filter(|row| row.is_detached());
         let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
+        let round_error = self.rounds.first_copy_error();
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show_detached(&mut view.progress, behind, &source);
@@ -118,7 +119,7 @@ impl Streams {
                 sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
                 (sync.running_ddls, sync.detached) = (running_ddls, detached);
             }
-            view.consumed.operators = used;
+            (view.consumed.operators, view.progress.round_error) = (used, round_error);
             if validation.is_in_use() {
                 view.validation = Some(validation);
             }
