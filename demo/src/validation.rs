@@ -35,13 +35,14 @@ pub async fn run(env: &Environment) -> Result<Validation> {
         Ok(items(&status, "validators")?.iter().all(|it| it["stage"] == "Finished").then_some(()))
     })
     .await?;
-    // The verdict is stale until the workers have reported that replication has caught up.
-    let report = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
+    // The verdict is stale until the workers have reported that replication has caught up, and again while a source
+    // moves back to the restarted worker.
+    let (report, text) = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
         let report = dmctl.json(&["validation", "report", TASK]).await?;
-        Ok((report["verdict"] != "stale").then_some(report))
+        let text = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?.stdout;
+        Ok((report["verdict"] != "stale" && !text.contains("STALE:")).then_some((report, text)))
     })
     .await?;
-    let text = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?.stdout;
     Ok(Validation {
         is_valid: report["verdict"] == "valid",
         n_rows: items(&report, "tables")?.iter().filter_map(|it| it["rows"].as_str()?.parse::<u64>().ok()).sum(),
