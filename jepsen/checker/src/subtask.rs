@@ -82,7 +82,8 @@ impl Subtask {
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
         let reached = after.position.clone().map(|position| (after.low_watermark, position));
         let may_reset = match first {
-            Some(StreamId::CONTROL) => self.streams.is_free_catch_up(stream),
+            // Each table copy begins with a reset of its stream, and resets it again to its own start.
+            Some(StreamId::CONTROL) => stream == StreamId::TABLE_COPY || self.streams.is_free_catch_up(stream),
             _ => first == Some(stream) && stream == StreamId::TABLE_COPY,
         };
         let is_reset = may_reset && after.done.is_empty();

@@ -8,6 +8,3 @@ INSERT INTO late VALUES (2)
 -- copy all tables but `late`, and die
 ALTER TABLE t EXCHANGE PARTITION p0 WITH TABLE late
 -- copy and follow
--- the task stops: 60030
--- on the target: UPDATE app.t SET id = 2
--- skip the DDL
