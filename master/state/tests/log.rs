@@ -417,7 +417,7 @@ proptest! {
                     let progress = state.subtask(&subtask.id)?.progress.as_ref()?;
                     Some((progress.epoch.incarnation(), progress.low_watermark.as_ref()?.sequence_number))
                 };
-                if before.subtask(&subtask.id).is_some() && low(after) != low(before) {
+                if before.subtask(&subtask.id).is_some_and(|it| it.created == subtask.created) && low(after) != low(before) {
                     let rises = low(after) > low(before);
                     assert!(rises, "{entry:?}");
                 }

@@ -97,6 +97,6 @@ fn a_report_always_gets_one_and_keeps_its_own() {
         complete(Report::new(code, Retry::Backoff, "x")).workaround
     };
     assert_eq!(report(10006, "mine"), "mine");
-    assert!(report(10006, "").contains("RawCause"));
+    assert!(report(10006, "").contains("the cause"));
     assert!(!report(1, "").is_empty());
 }
