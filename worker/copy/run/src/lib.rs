@@ -151,12 +151,13 @@ impl Copier {
         &self.indexes
     }
 
-    /// The copied rows of an unfinished table as of the last round, and the source's estimate of all its rows.
+    /// Whether the table was finished as of the last round. A new copy of it may have been prepared since.
+    pub fn was_finished(&self, table: &TableName) -> bool {
+        locked(&self.ledger).is_done(table)
+    }
+
+    /// The copied rows of a table as of the last round, and the source's estimate of all its rows.
     pub fn rows_of(&self, table: &TableName) -> (u64, u64) {
-        // Until the table's first round, the ledger has its previous copy.
-        if locked(&self.ledger).is_done(table) {
-            return (0, 0);
-        }
         let n_copied = locked(&self.ledger).n_written(table);
         (n_copied, locked(&self.estimated).tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied))
     }

@@ -168,7 +168,8 @@ impl Rounds {
 
     /// A sentence for `query-status`.
     pub(super) fn progress_of(&self, table: &TableName) -> String {
-        match (self.copier.rows_of(table), &self.failure) {
+        let rows = if self.copier.was_finished(table) { (0, 0) } else { self.copier.rows_of(table) };
+        match (rows, &self.failure) {
             (_, Some((error, _))) if self.copying().is_none() => format!("its copy is tried again: {error}"),
             ((0, 0), _) => "it waits for its copy".to_owned(),
             ((n_copied, n_all), _) => format!("{n_copied} of about {n_all} rows of {table} are copied"),
