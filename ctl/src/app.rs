@@ -55,6 +55,7 @@ impl Globals {
 
 /// The meaning of a command line.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "one value for each command")]
 pub(crate) enum CtlInvocation {
     Once(Globals, CtlCommand),
     /// No command: read commands from standard input.

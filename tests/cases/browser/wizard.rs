@@ -220,7 +220,9 @@ async fn connect(it: &Fixture) -> Result<()> {
     for (role, server) in [("source1", &it.sources[0]), ("target", &it.target)] {
         create_user(server, "USAGE").await?;
         let grant = it.page.text(&format!("#{role} [data-grants] [data-code]")).await?.replace("'dm'", "app");
-        server.execute_as_root(&[grant.as_str()]).await?;
+        for database in ["shop_01", "archive"] {
+            server.execute_as_root(&Vec::from_iter(grant.replace("your_database", database).lines())).await?;
+        }
         enter(&it.page, role, server, PASSWORD).await?;
     }
     it.page.follow(NEXT).await?;

@@ -110,7 +110,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             details open[idx == 0 || idx == n_sources] data-grants {
                 summary { "Privileges" }
                 (ui::code(&if idx == n_sources { target_grants() } else { grant(SOURCE_PRIVILEGES, "*") }))
-                small { "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
+                small { @if idx == n_sources { "Repeat the last line for each database that DM will write. " } "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
             }
             (tls(&id, login))
         }
