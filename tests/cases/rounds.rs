@@ -234,7 +234,7 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     let tables =
         [("a", columns, "n, -n, 0"), ("b", columns, "n, n, 1"), ("c", columns, "n, n, 2"), ("d", columns, "n, n, 3")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
-    // One reader begins no table but `a`, into however many chunks that is split.
+    // The only reader turns to `b` just if a DDL interrupts `a` within a round.
     let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), "").await?;
     next_round(&pair, &run).await?;
     for (script, n_restarts) in [
@@ -244,6 +244,8 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
         ("ALTER TABLE a DROP PRIMARY KEY, ADD PRIMARY KEY (u); UPDATE a SET v = 9", 1),
         ("RENAME TABLE a TO x, b TO a, x TO b; UPDATE b SET v = id", 2),
     ] {
+        let swaps_rows = script.starts_with("RENAME") && pair.target.number("SELECT COUNT(*) FROM app.b").await? > 0;
+        let n_restarts = n_restarts + u32::from(swaps_rows);
         pair.on_source(&Vec::from_iter(["USE app"].into_iter().chain(script.split("; ")))).await?;
         next_round(&pair, &run).await?;
         let restarted = run.view().progress.restarted_tables;
