@@ -374,7 +374,10 @@ async fn colliding_shards_stop_with_the_duplicate_key(mut bench: Bench) -> Resul
     let run = bench.begin().await?;
     bench.on_source(&["INSERT INTO shard_1.t1 VALUES (1, 1), (2, 2)"]).await?;
     bench.settle(&run).await?;
-    bench.on_source(&["INSERT INTO shard_2.t2 VALUES (3, 3)", "INSERT INTO shard_2.t2 VALUES (1, 10)"]).await?;
+    // In one batch with the next row, it would be rolled back with it.
+    bench.on_source(&["INSERT INTO shard_2.t2 VALUES (3, 3)"]).await?;
+    bench.settle(&run).await?;
+    bench.on_source(&["INSERT INTO shard_2.t2 VALUES (1, 10)"]).await?;
     let failure = run.failure().await?;
     let report = format!("{:?}", failure.report);
     ensure!(report.contains("Duplicate entry") && !failure.report.workaround.is_empty(), "{report}");
