@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::fixture::{LIMIT, Shop};
 
-async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
+async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Result<()> {
     let shop = Shop::start_with(ServerKind::MySql, target, ServerOptions::default()).await?;
     let objects = [
         "USE shop",
@@ -35,7 +35,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
     for table in ["users", "orders", "log"] {
         shop.same(table).await?;
     }
-    let cutover = shop.dmctl().run(&["cutover", "shop", "--no-reverse", "--accept=settings", "--output=table"]).await?;
+    let cutover = shop.dmctl().run(&["cutover", "shop", "--no-reverse", accept, "--output=table"]).await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
     ensure!(shop.target.number("SELECT COUNT(*) FROM shop.user_names").await? == 1);
     // A restart after the cutover must not replicate over what the application writes to the target.
@@ -47,13 +47,14 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
 
 #[tokio::test]
 async fn mysql_with_foreign_keys_views_and_triggers_moves_to_mariadb() -> Result<()> {
-    from_urls_to_cutover(ServerKind::MariaDb).await
+    from_urls_to_cutover(ServerKind::MariaDb, "--accept=settings").await
 }
 
 #[tokio::test]
 #[ignore = "needs TiDB"]
 async fn mysql_moves_to_tidb() -> Result<()> {
-    from_urls_to_cutover(Version::TIDB).await
+    // TiDB has no triggers.
+    from_urls_to_cutover(Version::TIDB, "--accept=settings,objects").await
 }
 
 #[tokio::test]

@@ -26,7 +26,9 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         anyhow::Ok(())
     };
     let has = async |table: &str, columns: &str, expected: &str| {
-        let sql = format!("SELECT GROUP_CONCAT(CONCAT_WS(' ', shard, {columns}) ORDER BY shard, id) FROM m.{table}");
+        let sql = format!(
+            "SELECT IFNULL(GROUP_CONCAT(CONCAT_WS(' ', shard, {columns}) ORDER BY shard, id), '') FROM m.{table}"
+        );
         let compare = || async {
             let rows = shop.target.text(&sql).await?;
             ensure!(rows == expected, "{rows}");
