@@ -38,7 +38,7 @@ fn details(lock: &DdlLock) -> String {
             source.statements.join(";\n  ")
         )
     }));
-    lines.extend(lock.since.is_empty().then(|| "no shard waits, so no action is needed".to_owned()));
+    lines.extend(lock.since.is_empty().then(|| "no shard is waiting for this lock".to_owned()));
     lines.push(format!("last resort, cannot be undone (try --dry-run first): {}", lock.command));
     list(&lock.id, lines)
 }

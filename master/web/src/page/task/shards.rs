@@ -64,7 +64,7 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
             }
             div.pad.stack {
                 p.muted {
-                    @if lock.since.is_empty() { "No shard waits, so no action is needed. " }
+                    @if lock.since.is_empty() { "No shard is waiting for this lock. " }
                     "If the awaited shards will never run the DDL, unlock it. You see the consequences first."
                 }
                 @if let Some(unlock) = unlock { (ui::fixes(frame, &[unlock])) } @else { (ui::command(&lock.command)) }
