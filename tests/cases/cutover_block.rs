@@ -11,10 +11,15 @@ mod unseen;
 #[path = "cutover_block/watching.rs"]
 mod watching;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 
 use crate::fixture::Shop;
+
+/// A story takes seconds, but its statements would wait for a metadata lock for a year.
+const STORY_LIMIT: Duration = Duration::from_secs(300);
 
 async fn tell_all(version: impl Into<Version>) -> Result<()> {
     let (source, target) = &tokio::try_join!(
@@ -23,8 +28,8 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
     )?;
     macro_rules! tell {
         ($($story:path),*) => {$(
-            let shop = Shop::reset(source, target).await?;
-            Box::pin($story(&shop)).await.context(stringify!($story))?;
+            let story = async { Box::pin($story(&Shop::reset(source, target).await?)).await };
+            tokio::time::timeout(STORY_LIMIT, story).await.context(stringify!($story))?.context(stringify!($story))?;
         )*};
     }
     tell!(

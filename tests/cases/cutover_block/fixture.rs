@@ -91,6 +91,16 @@ impl<'a> Shop<'a> {
         Ok(Conn::new(OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(schema)).await?)
     }
 
+    /// A session of `app` that has run `statement` in a transaction, for a block to kill.
+    ///
+    /// KILL in MySQL 5.7 closes the session's file descriptor. If a new connection gets that descriptor before the killed
+    /// thread runs, the thread sleeps with its locks until `wait_timeout`, and the next [`Shop::reset`] waits for it.
+    pub(crate) async fn begin(&self, statement: &str) -> Result<Conn> {
+        let mut session = self.login("app", None).await?;
+        session.query_drop(format!("SET wait_timeout = {}; BEGIN; {statement}", SOON.as_secs())).await?;
+        Ok(session)
+    }
+
     pub(crate) async fn counter(&self) -> Result<u64> {
         self.source.number("SELECT n FROM shop.t WHERE id = 1").await
     }
@@ -112,7 +122,7 @@ impl<'a> Shop<'a> {
         let mut application = Application { sessions: JoinSet::new(), n_commits: Arc::default() };
         for _ in 0..4 {
             let opts = OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
-            // A killed thread of MySQL 5.7 can keep its row lock for this long.
+            // A killed thread of MySQL 5.7 can keep its row lock for this long: see `begin`.
             let opts = opts.init(vec!["SET wait_timeout = 3"]);
             application.sessions.spawn(write_for_ever(opts, n_updates, application.n_commits.clone()));
         }

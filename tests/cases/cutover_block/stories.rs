@@ -36,8 +36,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
     }
 
     // After error 1290, this transaction is never rolled back.
-    let mut careless = shop.login("app", None).await?;
-    careless.query_drop(format!("BEGIN; {INCREMENT}")).await?;
+    let mut careless = shop.begin(INCREMENT).await?;
     let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
     attempt.impose().await?;
     attempt.lift().await?;
@@ -47,8 +46,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
 
 pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<()> {
     shop.run(&["GRANT ALL ON *.* TO app"]).await?;
-    let mut open = shop.login("app", None).await?;
-    open.query_drop("BEGIN; UPDATE shop.t SET n = 7 WHERE id = 2").await?;
+    let mut open = shop.begin("UPDATE shop.t SET n = 7 WHERE id = 2").await?;
     let application = shop.start_application("app", 1).await?;
     let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
     let attempt = attempt.plans(BlockKind::Server, &[APP_LOCKED, "read_only on"])?;
