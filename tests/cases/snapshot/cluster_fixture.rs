@@ -79,9 +79,9 @@ impl Whole {
         gate.open().await
     }
 
-    /// The number of rows that were read from the source, after the dead owner's sessions have ended and before its
+    /// The number of rows that were read from the source's table, after the dead owner's sessions have ended and before its
     /// successor has begun.
-    pub(crate) async fn read_by_the_dead(&self) -> Result<u64> {
+    pub(crate) async fn read_by_the_dead(&self, schema: &str) -> Result<u64> {
         wait::until("the end of the dead worker's sessions", LIMIT, || async {
             let sql = format!(
                 "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{READER}' AND command <> 'Binlog Dump'"
@@ -89,7 +89,7 @@ impl Whole {
             let mut root = self.pair.source.root().await?;
             let n: Option<u64> = root.query_first(sql).await?;
             root.disconnect().await?;
-            Ok(if n == Some(0) { Some(self.pair.read_by(READER).await?) } else { None })
+            Ok(if n == Some(0) { Some(self.pair.selected(schema).await?) } else { None })
         })
         .await
     }

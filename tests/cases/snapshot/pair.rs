@@ -112,6 +112,17 @@ impl Pair {
         self.source.number(&sql).await
     }
 
+    /// The number of rows that finished SELECT statements have examined in the source's table `t` of `schema`. Unlike
+    /// [`read_by`](Self::read_by), it leaves out MySQL's data dictionary, of which a round reads thousands of rows.
+    pub(crate) async fn selected(&self, schema: &str) -> Result<u64> {
+        let sql = format!(
+            "SELECT CAST(COALESCE(SUM(sum_rows_examined), 0) AS UNSIGNED) \
+             FROM performance_schema.events_statements_summary_by_digest \
+             WHERE digest_text LIKE 'SELECT %FROM `{schema}` . `t`%'"
+        );
+        self.source.number(&sql).await
+    }
+
     /// Waits until replication runs.
     pub(crate) async fn until_sync(&self, run: &Run) -> Result<()> {
         wait::until("replication", LIMIT, || async {

@@ -8,7 +8,7 @@ use dm_tests::{
 };
 
 use super::{
-    cluster_fixture::{READER, Whole},
+    cluster_fixture::Whole,
     pair::Pair,
     writers::{self, Kind},
 };
@@ -24,11 +24,11 @@ async fn share_of_the_successor(whole: &mut Whole, kind: Kind, n_rows: u64, dump
     whole.run_until_killed(&schema, dump, n_rows / 2).await?;
     let n_copied = whole.pair.copied(&schema, "t").await?;
     ensure!(n_copied < n_rows * 9 / 10, "killed too late: {n_copied} of {n_rows} rows");
-    let n_before = whole.read_by_the_dead().await?;
+    let n_before = whole.read_by_the_dead(&schema).await?;
     writer.go_on(200).await?;
 
     whole.until_sync(&schema).await?;
-    let n_read = whole.pair.read_by(READER).await? - n_before;
+    let n_read = whole.pair.selected(&schema).await? - n_before;
     let target = &whole.pair.target;
     let positions = format!(
         "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk WHERE task = '{schema}' AND src_table = 't'"
