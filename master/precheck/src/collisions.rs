@@ -12,10 +12,14 @@ use dm_mysql::inspector::Inspector;
 
 use crate::{
     gather::{Both, GatheredTarget, SourceTable},
-    verdict::Finding,
+    key_ranges, layout,
+    verdict::{Check, CheckState, Finding},
 };
 
+pub(super) const NAME: &str = "sharding table key collision checking";
 const N_KEYS: usize = 100;
+/// How many target tables a finding names.
+const N_SHOWN: usize = 3;
 
 pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql::Result<Vec<Finding>> {
     let mut n_shards: BTreeMap<&TableName, usize> = BTreeMap::new();
@@ -24,7 +28,7 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
             *n_shards.entry(at).or_default() += 1;
         }
     }
-    let (mut holders, mut findings) = (BTreeMap::new(), BTreeMap::new());
+    let (mut holders, mut collisions) = (BTreeMap::new(), BTreeMap::new());
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let mut server = Inspector::connect(subtask.copy_from()).await?;
@@ -37,14 +41,31 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
             server.read_rows(&sql, |row| keys.extend(row.iter().flatten().map(|key| key.to_vec()))).await?;
             let shard = (&table.name, &subtask.id.source);
             if let Some(other) = keys.into_iter().find_map(|key| holders.insert((at, key), shard)) {
-                findings.entry(at).or_insert(Finding::fail(format!(
-                    "{} of {} and {} of {} have rows with the same {column}, and {at} can keep only one of them. To keep both, {}",
-                    other.0, other.1, shard.0, shard.1, advice(table, target.tables.contains_key(at))
-                )));
+                let text = format!("{column} of {at} in {} of {} and {} of {}", other.0, other.1, shard.0, shard.1);
+                collisions.entry(at).or_insert((advice(table, target.tables.contains_key(at)), text));
             }
         }
     }
-    Ok(findings.into_values().collect())
+    let mut by_advice: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (advice, text) in collisions.into_values() {
+        by_advice.entry(advice).or_default().push(text);
+    }
+    let finding = |(advice, keys): (String, Vec<String>)| {
+        let more = keys.len().checked_sub(N_SHOWN).filter(|n| *n > 0).map(|n| format!("{n} more"));
+        let keys = Vec::from_iter(keys.into_iter().take(N_SHOWN).chain(more)).join("; ");
+        Finding::fail(format!(
+            "shards have rows with the same key, and the target can keep only one of them: {keys}. To keep both, {advice}"
+        ))
+    };
+    Ok(by_advice.into_iter().map(finding).collect())
+}
+
+/// Removes the warnings that keys *may* collide if some do: they have the same advice, and the next precheck repeats
+/// those that still apply.
+pub(super) fn drop_suspicions(checks: &mut Vec<Check>) {
+    if checks.iter().any(|it| it.name == NAME && it.state() == CheckState::Fail) {
+        checks.retain(|it| ![layout::COUNTERS, key_ranges::NAME].contains(&it.name));
+    }
 }
 
 /// The definition in whose unique keys the shard's rows meet those of the others. `None` if DM will create the target

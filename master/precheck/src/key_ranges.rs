@@ -16,6 +16,8 @@ use crate::{
     verdict::Finding,
 };
 
+pub(super) const NAME: &str = "sharding table key range checking";
+
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ShardRange {
     min: i128,

@@ -16,6 +16,9 @@ use crate::{
     verdict::{Check, CheckState, Finding},
 };
 
+/// The name of the check for AUTO_INCREMENT columns in merged tables.
+pub(super) const COUNTERS: &str = "sharding table auto-increment checking";
+
 /// A source table whose definition and route are known.
 struct RoutedTableDef<'a> {
     /// With its source, for messages.
@@ -60,12 +63,7 @@ pub fn of_task(
         findings,
     );
     let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
-    add(
-        "auto_increment_ID",
-        "sharding table auto-increment checking",
-        "check whether keys of shards can collide",
-        findings,
-    );
+    add("auto_increment_ID", COUNTERS, "check whether keys of shards can collide", findings);
     let keyless = tables().filter(|it| it.table_def.primary_key().is_none());
     let findings = naming("tables without a primary key", keyless).into_iter().collect();
     add("primary_key", "primary key existence check", "check whether every table has a primary key", findings);

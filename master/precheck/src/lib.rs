@@ -107,6 +107,7 @@ pub async fn run(
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
+    collisions::drop_suspicions(&mut checks);
     Ok(PrecheckResult::new(checks, limits))
 }
 

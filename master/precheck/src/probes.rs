@@ -68,12 +68,12 @@ pub async fn of_task(
     let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
     if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
         let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
-        probes.push((("auto_increment_ID", "sharding table key collision checking", desc, check), String::new()));
+        probes.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
     }
     if subtasks.iter().any(copies) {
         let (desc, check) =
             ("check whether the key ranges of shards overlap", key_ranges::find(subtasks, seen).boxed());
-        probes.push((("auto_increment_ID", "sharding table key range checking", desc, check), String::new()));
+        probes.push((("auto_increment_ID", key_ranges::NAME, desc, check), String::new()));
     }
     probes.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();

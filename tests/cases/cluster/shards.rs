@@ -25,7 +25,7 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
     for (one, other, told) in [
         ("(id INT PRIMARY KEY, v INT)", "(id INT PRIMARY KEY, v DATE)", "cannot be merged"),
         ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "create this table in the target"),
-        (counter, counter, "rows with the same `id`"),
+        (counter, counter, "only one of them: `id` of"),
     ] {
         bench.at_source(&[&format!("CREATE TABLE s1.odd {one}"), &format!("CREATE TABLE s2.odd {other}")]).await?;
         says(&bench.dmctl().json(&["check-task", &file]).await?, &["\"result\":false", told])?;
