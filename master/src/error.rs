@@ -232,7 +232,7 @@ impl Coded for Error {
                 master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
             }
             Self::Table { .. } => {
-                master(60624, Level::Medium, "`query-status` lists the detached tables, and what to do.")
+                master(60624, Level::Medium, "`query-status` lists the lagging tables, and what to do.")
             }
             Self::PasswordKey { .. } => master(
                 60567,

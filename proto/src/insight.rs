@@ -51,9 +51,11 @@ impl From<&Gauge> for pb::ThrottleGauge {
 }
 
 impl pb::SubTaskStatus {
-    /// The sentences about limits that the explanation does not contain already.
+    /// The sentences about limits that the explanation does not contain already. A limit on work that is not going on,
+    /// such as the copy's after it has ended, has none.
     pub fn throttle_notes(&self) -> impl Iterator<Item = String> {
-        let summaries = self.throttle.iter().map(|gauge| gauge.summary.clone());
+        let is_idle = |gauge: &pb::ThrottleGauge| gauge.key.ends_with("-per-second") && gauge.measured == Some(0);
+        let summaries = self.throttle.iter().filter(move |it| it.limiting || !is_idle(it)).map(|it| it.summary.clone());
         summaries.filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
     }
 }
@@ -67,5 +69,20 @@ impl From<ReplicatedDdl> for RecentDdl {
 impl From<RecentDdl> for ReplicatedDdl {
     fn from(RecentDdl { number, time_ms, text, is_translation }: RecentDdl) -> Self {
         Self { number, time: UnixMillis(time_ms), text, is_translation }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_insight::throttle::{Measure, Work};
+
+    use super::*;
+
+    #[test]
+    fn a_limit_on_idle_work_has_no_note() {
+        let gauge = |work, rate| Gauge { measure: Measure::Rows(work), limit: 9, value: Ok(rate), limiting_for: None };
+        let throttle = [gauge(Work::Copy, 0), gauge(Work::Replication, 5)].iter().map(Into::into).collect();
+        let notes = Vec::from_iter(pb::SubTaskStatus { throttle, ..Default::default() }.throttle_notes());
+        assert_eq!(notes, ["The replication rate is 5 rows/s, and `replication-rows-per-second` is 9 rows/s."]);
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
     }
     rows.sort();
     let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "STATE", "LAG", "PROGRESS"], rows);
-    page([rows, list("Errors", errors), list("Detached tables", detached), list("Notes", notes), response.msg.clone()])
+    page([rows, list("Errors", errors), list("Lagging tables", detached), list("Notes", notes), response.msg.clone()])
 }
 
 fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {

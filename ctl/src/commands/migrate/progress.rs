@@ -291,7 +291,7 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
         parts.push(format!("{} of binlog left", HumanBytes(sum(|it| it.remaining_bytes))));
     }
     for (count, noun) in [
-        (sum(|it| it.detached_table_count), "detached table"),
+        (sum(|it| it.detached_table_count), "lagging table"),
         (sum(|it| it.diverged_rows), "diverged row"),
         (sum(|it| i64::from(!it.blocking_dd_ls.is_empty())), "pending DDL statement"),
     ] {

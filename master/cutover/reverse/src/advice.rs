@@ -113,7 +113,7 @@ fn of_reverse_task(name: &str, status: &pb::SubTaskStatus) -> String {
         text += &format!(" At its last contact, {} bytes of binlog were not applied.", sync.remaining_bytes);
     }
     if sync.detached_table_count > 0 {
-        text += &format!(" Detached tables, which lack earlier writes too: {}.", sync.detached_table_count);
+        text += &format!(" Lagging tables, which lack earlier writes too: {}.", sync.detached_table_count);
     }
     text
 }
