@@ -1,5 +1,6 @@
 //! Tests of the lock, through the messages that workers and operators send.
 
+mod advice;
 mod explore;
 mod interleavings;
 mod join;

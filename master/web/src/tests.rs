@@ -99,6 +99,15 @@ fn a_workaround_becomes_commands_for_the_failed_statement() {
 }
 
 #[test]
+fn the_repair_button_takes_the_row_that_a_workaround_names() {
+    for (ids, expected) in [("7", "dmctl validation repair shop 7"), ("7 8", "dmctl validation repair --all shop")] {
+        let workaround = format!("To replace the target's row, run `dmctl validation repair shop {ids}`.");
+        let actions = suggested(&pb::ProcessError { workaround, ..Default::default() }, &[("task", "shop")], None);
+        assert_eq!(Vec::from_iter(actions.iter().map(Action::command_line)), [expected]);
+    }
+}
+
+#[test]
 fn a_report_is_remembered_with_its_age_until_its_task_is_gone() {
     let unreported = response(vec![pb::SubTaskStatus { status: Some(Status::Msg(String::new())), ..running("t", 0) }]);
     let shown = |known: &LastKnown| {

@@ -15,6 +15,9 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
     {
         ensure!(client.get(path).await?.status == 200, "{path}");
     }
+    let manual = client.get("/dashboard/manual/").await?;
+    manual.expect(&["Migrate a production database"])?;
+    manual.expect_none(&["Contributing", "Exactly once"])?;
     let pause = client.click(&client.get(&tab("")).await?, "pause-task").await?;
     ensure!(it.stage().await? == "Running");
     client.confirm(&pause).await?;
