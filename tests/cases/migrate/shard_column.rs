@@ -1,6 +1,6 @@
 //! `--shard-column`: shards that all count from 1, with equal names on two servers.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{MariaDb, ServerKind, ServerOptions, Version, wait};
 use nix::sys::signal::Signal;
 
@@ -40,7 +40,12 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     };
     on(0..2, TABLES).await?;
     let line = format!("SRC {} DST --merge s_*.*=m.* --merge s_*.log_*=m.log", second.root_dsn());
-    shop.refuses(&line, "--shard-column")?;
+    on(0..2, "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id").await?;
+    let refusal = shop.refuses(&line, "`id` of `m`.`tags`")?;
+    ensure!(
+        refusal.contains("`id` of `m`.`users`") && refusal.matches("--shard-column shard` (wizard").count() == 1,
+        "{refusal}"
+    );
     let line = format!("{line} --shard-column shard");
     shop.target.execute(&["CREATE DATABASE m", "CREATE TABLE m.log (id INT PRIMARY KEY)"]).await?;
     shop.refuses(&line, "without the shard column")?;
@@ -82,7 +87,18 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         Ok(Some(report.stdout))
     };
     let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
-    ensure!(checklist.contains("unique only together with `shard`"), "{checklist}");
+    ensure!(checklist.contains("unique only together with `shard`") && !checklist.contains("61526"), "{checklist}");
+
+    // A dropped shard's rows stay, until the operator follows the checklist's advice.
+    on(2..3, "DROP TABLE log_2").await?;
+    let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
+    let statement = checklist.find("DELETE FROM").and_then(|at| checklist[at..].split(';').next());
+    shop.target.execute(&[statement.with_context(|| checklist.clone())?]).await?;
+    let refusal = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?.stdout;
+    ensure!(refusal.contains("tables differ: `m`.`log`") && !refusal.contains("61526"), "{refusal}");
+    shop.dmctl().ok(&["validation", "repair", "m", "--all"]).await?;
+    has("log WHERE shard LIKE '%s_2%'", "id", "m-2:s_2.log_1 1").await?;
+    wait::until("a ready checklist", LIMIT, ready).await?;
     shop.dmctl().ok(&words).await?;
     shop.target.execute(&["INSERT INTO m.users (n) VALUES (5)"]).await?;
     ensure!(shop.target.number("SELECT id FROM m.users WHERE shard = ''").await? > 2);

@@ -1,13 +1,17 @@
 //! The checklist's item Data: is the target caught up, validated and current, and has anybody else written to it?
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_fence::ChunkRow;
 use dm_inventory::{Inventory, Migration, Result};
-use dm_model::shell_word;
+use dm_model::{TableName, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_runtime::clock;
+use dm_store::fence::{chunk, kept_rows};
 use dm_validation::record::{Status, TargetWatch};
 use jiff::SignedDuration;
 use tokio::time::Instant;
@@ -78,7 +82,7 @@ pub async fn check(
     let unwatched = unwatched(inventory, &statuses);
     let is_watched = unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
     findings.extend(unwatched.map(|it| it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))));
-    findings.extend(Box::pin(warnings(migration, inventory)).await?.iter().map(|it| it.to_finding(Severity::Warning)));
+    findings.extend(Box::pin(warnings(migration, inventory)).await?);
 
     let equal = || tables.iter().filter(|it| it.result() == TableResult::Equal);
     let n_rows: u64 = equal().map(|it| it.source_rows).sum();
@@ -151,14 +155,17 @@ fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<Problem> {
     Some(Problem::Unwatched { reason, age })
 }
 
-/// The data that stays behind.
-async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Problem>> {
-    let mut duplicates = Vec::new();
+/// The data that only one side has, although the tables count as equal.
+async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
+    let (mut duplicates, mut kept) = (Vec::new(), BTreeMap::new());
     // The status names only some tables with duplicates, and none once a finished task has lost its worker.
     for source in &migration.sources {
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
         let mut conn = Box::pin(target.connector().connect()).await?;
-        let chunks = dm_store::fence::chunk::load(&mut conn, &target).await?;
+        let chunks = chunk::load(&mut conn, &target).await?;
+        for table in kept_rows::load(&mut conn, &source.config).await? {
+            kept.insert(table.clone(), kept_rows::delete_sql(&source.config, &table));
+        }
         let _closed = conn.disconnect().await;
         let of_source = ChunkRow::duplicates(&chunks).into_iter();
         duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in source {}", source.id())));
@@ -169,7 +176,13 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Pr
         list(&inventory.foreign_tables).map(|tables| Problem::ForeignTables { tables }),
         list(&inventory.tool_tables).map(|tables| Problem::ToolTables { tables }),
     ];
-    Ok(problems.into_iter().flatten().collect())
+    // An entry outlives its table. As in validation, it applies to every spelling of the name.
+    let fold = |name: &TableName| name.to_string().to_lowercase();
+    let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
+    kept.retain(|name, _| migrated.contains(&fold(name)));
+    let kept_rows = list(kept.keys()).map(|tables| Problem::KeptRows { tables }.to_finding(Severity::Warning));
+    let kept_rows = kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
+    Ok(problems.iter().flatten().map(|it| it.to_finding(Severity::Warning)).chain(kept_rows).collect())
 }
 
 fn recompare_command(migration: &Migration) -> String {

@@ -35,6 +35,8 @@ pub(crate) enum Problem {
     ForeignTables { tables: String },
     #[error("source tables are named like those of an online schema change, and are not migrated: {tables}")]
     ToolTables { tables: String },
+    #[error("target tables keep rows that a DROP or TRUNCATE has removed from a source: {tables}")]
+    KeptRows { tables: String },
 }
 
 impl Problem {
@@ -46,7 +48,7 @@ impl Problem {
 impl Coded for Problem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag and no detached table."),
+            Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag, also for single tables."),
             Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
             Self::Different { is_cut_over: true, .. } => (
                 60544,
@@ -76,6 +78,10 @@ impl Coded for Problem {
             Self::IgnoredColumns { .. } => (61523, "Check that the application does not use them."),
             Self::ForeignTables { .. } => (61524, "Check that they are current, if the application uses them."),
             Self::ToolTables { .. } => (61525, "Let the schema change finish first, or drop its leftover tables."),
+            Self::KeptRows { .. } => (
+                61526,
+                "Validation does not report extra rows in these tables. If the application must not see them, run the table's statement, add `--recompare`, and repair the differences.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

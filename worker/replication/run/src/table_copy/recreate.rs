@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dm_copy::View;
 use dm_fence::ReadPoint;
-use dm_model::TableName;
 use dm_mysql::schema;
 use dm_replication::{
     table_copy::{DueTable, TargetUse},
@@ -20,7 +19,7 @@ use dm_validation::{
     ledger::MAX_DIFFERENCES,
     record::{DifferenceKind, DifferenceState},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{CopyJob, TableCopyPlan};
 
@@ -31,11 +30,7 @@ impl CopyJob {
     pub(super) async fn target_use(&self, conn: &mut Conn, due: &DueTable) -> dm_mysql::Result<TargetUse> {
         let (config, fence) = (&self.ownership.config, &self.ownership.target);
         let (table, target) = (&due.row.table, &due.target.table);
-        let kept: Vec<(String, String)> = conn
-            .query(kept_rows::query(config))
-            .await
-            .map_err(dm_mysql::Error::query("read the tables with kept rows"))?;
-        let has_kept_rows = kept.into_iter().any(|(schema, name)| TableName::new(schema, name) == *target);
+        let has_kept_rows = kept_rows::load(conn, config).await?.contains(target);
         let mut validation = ValidationStore::connect(config).await?;
         let states = [DifferenceState::Open, DifferenceState::Ignored];
         let unresolved = Selection { table: Some(table), states: Some(&states), ..Selection::default() };

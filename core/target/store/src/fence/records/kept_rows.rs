@@ -7,7 +7,8 @@
 
 use dm_config::SubtaskConfig;
 use dm_model::TableName;
-use dm_mysql::text::literal;
+use dm_mysql::{Error, Result, text::literal};
+use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, tables::KEPT_ROWS};
 
@@ -32,6 +33,26 @@ pub fn inherit(target: &FenceTarget, table: &TableName, origin: &TableName) -> S
 pub fn query(config: &SubtaskConfig) -> String {
     let (table, task) = (TableName::new(&config.meta_schema, KEPT_ROWS), literal(config.id.task.as_str()));
     format!("SELECT target_schema, target_table FROM {table} WHERE task = {task}")
+}
+
+/// The result of [`query`]. A table is listed once for each source that has recorded it.
+///
+/// # Errors
+/// The target does not answer, or lacks the meta schema.
+pub async fn load(conn: &mut Conn, config: &SubtaskConfig) -> Result<Vec<TableName>> {
+    let name = |(schema, table)| TableName { schema, table };
+    conn.query_map(query(config), name).await.map_err(Error::query("read the tables with kept rows"))
+}
+
+/// The statement with which an operator makes validation report the kept rows of the target table `table`.
+pub fn delete_sql(config: &SubtaskConfig, table: &TableName) -> String {
+    format!(
+        "DELETE FROM {} WHERE task = {} AND target_schema = {} AND target_table = {};",
+        TableName::new(&config.meta_schema, KEPT_ROWS),
+        literal(config.id.task.as_str()),
+        literal(&table.schema),
+        literal(&table.table)
+    )
 }
 
 fn insert(target: &FenceTarget, table: &TableName) -> String {
