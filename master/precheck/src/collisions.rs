@@ -12,8 +12,7 @@ use dm_mysql::inspector::Inspector;
 
 use crate::{
     gather::{Both, GatheredTarget, SourceTable},
-    key_ranges, layout,
-    verdict::{Check, CheckState, Finding},
+    verdict::Finding,
 };
 
 pub(super) const NAME: &str = "sharding table key collision checking";
@@ -58,14 +57,6 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
         ))
     };
     Ok(by_advice.into_iter().map(finding).collect())
-}
-
-/// Removes the warnings that keys *may* collide if some do: they have the same advice, and the next precheck repeats
-/// those that still apply.
-pub(super) fn drop_suspicions(checks: &mut Vec<Check>) {
-    if checks.iter().any(|it| it.name == NAME && it.state() == CheckState::Fail) {
-        checks.retain(|it| ![layout::COUNTERS, key_ranges::NAME].contains(&it.name));
-    }
 }
 
 /// The definition in whose unique keys the shard's rows meet those of the others. `None` if DM will create the target

@@ -107,7 +107,7 @@ pub async fn run(
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
-    collisions::drop_suspicions(&mut checks);
+    drop_suspicions(&mut checks);
     Ok(PrecheckResult::new(checks, limits))
 }
 
@@ -174,4 +174,12 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
         Err(unseen) => Err(unreachable(Scope::Downstream, unseen)?),
     };
     Ok(Both { source, target })
+}
+
+/// Removes the warnings that keys of shards *may* collide if some do: they have the same advice, and the next precheck repeats
+/// those that still apply.
+fn drop_suspicions(checks: &mut Vec<Check>) {
+    if checks.iter().any(|it| it.name == collisions::NAME && it.state() == CheckState::Fail) {
+        checks.retain(|it| ![layout::COUNTERS, key_ranges::NAME].contains(&it.name));
+    }
 }
