@@ -140,10 +140,21 @@ impl Environment {
         for (task, mode) in data::TASKS {
             self.start_task(mode, &self.task_yaml(task, mode)).await?;
         }
+        // On a slow machine a first copy outlasts all faults. So one source is ready for `table copy` when they begin.
+        let archive = self.write("archive.yaml", &data::archive::task_yaml(self.target_at))?;
+        let start_archive =
+            async |k| self.insist(&["start-task", "-s", &data::source_id(k), &archive], Some("already exist")).await;
+        start_archive(data::archive::EARLY_SOURCE).await?;
         wait::until("all subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
             .await?;
-        // This task starts last, so that the first faults hit its first copy.
-        self.start_task(data::archive::TASK, &data::archive::task_yaml(self.target_at)).await
+        wait::until("the archive's first source to replicate", START_LIMIT, || async {
+            let status = self.status_of(data::archive::TASK).await?;
+            let sources = status["sources"].as_array().context("read query-status")?;
+            Ok(sources.iter().any(|it| it["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
+        })
+        .await?;
+        // This subtask starts last, so that the first faults hit its first copy.
+        start_archive(data::archive::LATE_SOURCE).await
     }
 
     /// Creates a task from `NAME.yaml`. On a busy machine its subtasks may start later than dmctl waits for them.

@@ -12,6 +12,10 @@ use super::{META, N_SOURCES, source_id};
 
 pub(crate) const TASK: &str = "archive";
 pub(crate) const TABLES: [&str; 3] = ["letters", "labels", "parcels"];
+/// The source whose first copy ends before the faults begin.
+pub(crate) const EARLY_SOURCE: u64 = 2;
+/// The source whose first copy begins with the faults.
+pub(crate) const LATE_SOURCE: u64 = 1;
 /// Half of these keys and unique values are in use at first.
 const N_KEYS: u64 = 600;
 

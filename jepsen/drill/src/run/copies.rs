@@ -1,5 +1,5 @@
-//! Checker 16: a task of its own copies in short rounds for as long as the faults last. After its first copy, one table
-//! after the other gets a `table copy`. Checker 6 proves these rounds from the binlogs.
+//! Checker 16: a task of its own copies in short rounds for as long as the faults last. After a source's first copy,
+//! one table after the other gets a `table copy`. Checker 6 proves these rounds from the binlogs.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -46,7 +46,8 @@ pub(super) fn start(env: &Arc<Environment>, record: &Record, seed: u64) -> JoinH
     tokio::spawn(async move {
         let of_source = async |k| tokio::join!(keep_copying(&env, &record, k), write(&env, &record, k, seed)).0;
         let seen = futures::future::join_all((1..=N_SOURCES).map(of_source)).await;
-        let n_rounds = seen.iter().map(|it| it.views.len()).max().unwrap_or_default();
+        let late = (1..).zip(&seen).find(|(k, _)| *k == archive::LATE_SOURCE);
+        let n_rounds = late.map_or(0, |(_, it)| it.views.len());
         let finished = match finish(&env).await {
             Ok(n_rows) => Finding::new(NAME, n_rows, format!("{n_rows} rows, every column"), Vec::new()),
             Err(error) => Finding::new(NAME, 0, format!("not within {FINISH_LIMIT:?}"), vec![format!("{error:#}")]),
