@@ -1,6 +1,6 @@
 //! The demo's output: numbered steps, their results, and a status that says what is going on in between.
 //!
-//! On a terminal the status is a spinner; elsewhere it is printed after [`MAX_SILENCE`]. Either way a dedicated thread
+//! On a terminal the status is a spinner; elsewhere it is printed after `MAX_SILENCE`. Either way a dedicated thread
 //! shows it, so neither a slow step nor a blocked async runtime can silence the demo.
 
 use std::{

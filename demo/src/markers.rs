@@ -50,7 +50,7 @@ pub async fn write(env: &Environment) -> Result<Ends> {
     Ok(ends)
 }
 
-/// Until the target has all rows of [`write`].
+/// Until the target has all rows of [`write()`].
 ///
 /// # Errors
 /// It has not after `limit`.

@@ -1,6 +1,6 @@
 //! dm-master's command line: the original DM's long options, also with one dash. An option wins over the same setting
 //! in the file. With `restore` or `unsafe-recover` as the first word it repairs a cluster instead of running, see
-//! [`crate::restore`].
+//! [`crate::boot::restore`].
 
 use clap::Parser;
 use dm_config::{

@@ -141,7 +141,7 @@ pub struct ForwardRetries {
 }
 
 impl ForwardRetries {
-    /// Until the client's own deadline, but for [`WAIT_LIMIT`] at most.
+    /// Until the client's own deadline, but for `WAIT_LIMIT` at most.
     pub fn new(metadata: &MetadataMap) -> Self {
         let asked = metadata.get("grpc-timeout").and_then(|text| grpc_timeout(text.to_str().ok()?));
         Self { until: Instant::now() + asked.unwrap_or(WAIT_LIMIT).min(WAIT_LIMIT), n_tries: 0 }

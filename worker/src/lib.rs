@@ -2,8 +2,8 @@
 //! it.
 //!
 //! Read in this order: [`boot`] (starts the parts of the process), [`session`] (the stream to the leader),
-//! [`supervisor`] (starts and stops subtasks until they are as the leader wants them), [`unit`] (what a subtask does).
-//! Nothing on a worker's disk is needed: another worker can continue without it.
+//! [`supervisor`] (starts and stops subtasks until they are as the leader wants them), [`unit`](mod@unit) (what a
+//! subtask does). Nothing on a worker's disk is needed: another worker can continue without it.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 

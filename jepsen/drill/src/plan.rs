@@ -1,6 +1,6 @@
 //! The plan of a run, written before it begins: faults by role, how long each is held, and how much load there is.
 //!
-//! A plan depends only on profile and seed ([`generate`]), is stored as `plan.json`, and can be replayed. It names
+//! A plan depends only on profile and seed ([`generate()`]), is stored as `plan.json`, and can be replayed. It names
 //! roles ("the leader"), which are assigned to processes when the fault begins. It contains durations, not times: a
 //! step begins when the previous one of the same group has ended and the cluster has recovered. So on a slow machine a
 //! run takes longer, but nothing is skipped. Only a soak ends by the clock.

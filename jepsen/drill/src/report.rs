@@ -77,7 +77,7 @@ pub fn write(out: &Path, outcome: &Outcome) -> Result<()> {
     fs::write(out.join("index.html"), page(outcome)).context("write the page")
 }
 
-/// Reads what [`write`] has written.
+/// Reads what [`write()`] has written.
 ///
 /// # Errors
 /// A file is missing, or was not written by this program.

@@ -1,7 +1,7 @@
 //! The log, the vote and the progress of one Raft node, in RocksDB.
 //!
-//! Owns the database, its only writer thread ([`writer`]), the cache from which entries are read ([`cache`]), and a
-//! file that says how far entries were acknowledged ([`acked`]). Votes, entries and commit indexes pass through one
+//! Owns the database, its only writer thread (`writer`), the cache from which entries are read (`cache`), and a
+//! file that says how far entries were acknowledged (`acked`). Votes, entries and commit indexes pass through one
 //! queue into one write-ahead log, so they are on disk in the order in which Raft asked for them. Commands are not
 //! interpreted here.
 //!

@@ -1,7 +1,7 @@
 //! The exhaustive model of changes that foreign keys make (exactly-once.md, "Foreign keys that change rows").
 //!
 //! Three tables with two rows each. The model tries every history of up to four changes, with every order of
-//! commits that the dependency graph allows. [`source`] plays InnoDB; [`replica`] uses production's walk and graph.
+//! commits that the dependency graph allows. `source` plays InnoDB; `replica` uses production's walk and graph.
 //! In the end both must have the same rows.
 
 mod replica;

@@ -2,7 +2,7 @@
 //!
 //! It has the same structure as `dm_worker::session` (candidates, attach, heartbeats, silence, expiry) and follows the
 //! supervisor's rule: a subtask is identified by its epoch, and an older run ends before a newer one begins. The
-//! replication itself is in [`subtask`].
+//! replication itself is in `subtask`.
 
 mod applier;
 mod engine;

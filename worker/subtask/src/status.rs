@@ -2,7 +2,7 @@
 //!
 //! A lock is held only while fields are copied. The status travels to the leader with each heartbeat, so `query-status`
 //! never asks a busy or hanging worker. Values that must grow while nothing happens (the lag, the age of a pause) are
-//! stored as points in time and computed when they are read ([`wire`]). So they also grow when a unit hangs.
+//! stored as points in time and computed when they are read (`wire`). So they also grow when a unit hangs.
 
 pub mod bottleneck;
 pub mod copy_activity;

@@ -2,7 +2,7 @@
 //! `utf8mb4_general_ci`, yield the same bytes. This detects row changes that may conflict on a unique key, and ENUM or
 //! SET members that may compare as equal.
 //!
-//! The equivalence classes of characters were read from real servers ([`classes`]). Strings that differ in accents,
+//! The equivalence classes of characters were read from real servers (`classes`). Strings that differ in accents,
 //! case or trailing spaces may fold to the same bytes even if the collation distinguishes them. A collation whose
 //! classes are unknown is [`Fold::Uncertain`].
 

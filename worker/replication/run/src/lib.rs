@@ -1,8 +1,8 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
-//! This is the I/O layer around `dm_replication::engine::Engine`. [`start`] finds the start location, [`applier`]
-//! executes transactions, [`table_defs`] reads the definitions of tables, and [`driver`] is the event loop of one
-//! stream. [`streams`] runs the main stream and those of tables that are behind. No rule about rows, tables, DDL or
+//! This is the I/O layer around `dm_replication::engine::Engine`. `start` finds the start location, `applier`
+//! executes transactions, `table_defs` reads the definitions of tables, and `driver` is the event loop of one
+//! stream. `streams` runs the main stream and those of tables that are behind. No rule about rows, tables, DDL or
 //! positions is decided here.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]

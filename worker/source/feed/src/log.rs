@@ -54,7 +54,7 @@ pub enum FromSource {
         location: Location,
         server_uuid: String,
     },
-    /// Consecutive events with their share of [`QUEUE_BYTES`], which is returned when the permit is dropped.
+    /// Consecutive events with their share of `QUEUE_BYTES`, which is returned when the permit is dropped.
     Events(Vec<Vec<u8>>, OwnedSemaphorePermit),
     /// The stream has ended.
     Ended(Report),

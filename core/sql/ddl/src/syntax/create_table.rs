@@ -1,5 +1,5 @@
 //! Parses CREATE TABLE into elements (the columns, indexes and constraints in parentheses) and table options, from
-//! which a [`Table`] is built.
+//! which a `Table` is built.
 
 use std::ops::Range;
 

@@ -5,7 +5,7 @@
 //! lost response or a change of worker, the applier *looks*: it waits for the statement to end and determines whether
 //! it took effect. These writes pass the fence.
 //!
-//! [`DdlRun`] orders the steps, [`packet`](self::packet) sends the statement, and [`running_ddl`](super::running_ddl)
+//! [`DdlRun`] orders the steps, `packet` sends the statement, and `running_ddl`
 //! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
 //!
 //! The caller counts the progress row's `row_version`. To *note* is to write or delete an intent in a separate fenced

@@ -2,7 +2,7 @@
 //!
 //! A worker that hangs may keep a transaction open, whose locks block the next owner of the subtask. So each connection
 //! records its id and its owner's epoch. Ids are reused after a restart, so the
-//! [`ServerRun`](dm_model::ServerRun) is recorded too.
+//! [`ServerRun`] is recorded too.
 
 use std::time::Duration;
 

@@ -32,7 +32,7 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_se
 /// The caller's next action for table copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyStep {
-    /// End the table's copy if it has one, and write [`Coordinator::without_copy`].
+    /// End the table's copy if it has one, and write the row that the copy planner's `without_copy` returns.
     GiveUp(TableName),
     /// Suspend these tables and mark them for a copy. They belong to the foreign-key group that is due.
     Mark(Vec<TableName>),
