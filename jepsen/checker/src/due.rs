@@ -11,7 +11,7 @@ use crate::{
     apply::{Ground, image_of, is_covered},
     meta::ChunkState,
     source::ExpectedChange,
-    statement::names,
+    statement::Ddl,
     streams::{Move, Moves},
     subtask::Subtask,
     text,
@@ -44,7 +44,7 @@ pub(crate) fn commit(
     // A batch may contain the DDL at which a table leaves, and transactions from before and after it.
     let due = subtask.source.take_changes(number..=number, |_, table| {
         subtask.streams.of(table) == Some(stream)
-            && !restarts.iter().any(|sql| names(sql, &table.table))
+            && !restarts.iter().any(|ddl| ddl.names(table))
             && moves.get(table).is_none_or(|it| it.to == Some(stream) || number < it.since)
     });
     for change in &due {
@@ -59,13 +59,12 @@ pub(crate) fn commit(
 }
 
 /// The DDLs before transaction `number` that name an unfinished table, and that the stream has not committed.
-fn open_ddls_of_unfinished(subtask: &Subtask, stream: StreamId, number: u64) -> Vec<String> {
+fn open_ddls_of_unfinished(subtask: &Subtask, stream: StreamId, number: u64) -> Vec<Ddl> {
     let Subtask { source, streams, ranges, .. } = subtask;
     let open =
         source.ddls.range(streams.low_watermark(stream)..number).filter(|(n, _)| !streams.has_passed(stream, **n));
-    let names_unfinished =
-        |sql: &&String| ranges.all().any(|it| it.state != ChunkState::Done && names(sql, &it.table.table));
-    open.map(|(_, sql)| sql).filter(names_unfinished).cloned().collect()
+    let names_unfinished = |ddl: &&Ddl| ranges.all().any(|it| it.state != ChunkState::Done && ddl.names(&it.table));
+    open.map(|(_, ddl)| ddl).filter(names_unfinished).cloned().collect()
 }
 
 /// Tables get another stream, or none. They must have all changes that they will not get there.

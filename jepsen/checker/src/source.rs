@@ -23,7 +23,7 @@ use crate::{
     columns::{Columns, Names},
     log::{Log, LogPosition},
     rows::{KnownRow, Rows},
-    statement::{Effect, effect, is_ddl, names},
+    statement::{Ddl, Effect, effect, is_ddl, names},
     tables::{Key, Step, TableId, Tables},
     text::{self, Event, Reader},
 };
@@ -62,8 +62,8 @@ pub(crate) struct ExpectedChange {
 struct Transaction {
     /// The changes that no stream has applied yet, in the order of the source.
     steps: Vec<Change>,
-    /// The statement, if the transaction is one.
-    statement: Option<String>,
+    /// The DDL, if the transaction is one.
+    ddl: Option<Ddl>,
     end: LogPosition,
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Source {
     /// The end of the last DDL that was taken, for each target table that it may have changed.
     last_ddls: BTreeMap<TableId, LogPosition>,
     /// The DDLs that have a number.
-    pub(crate) ddls: BTreeMap<u64, String>,
+    pub(crate) ddls: BTreeMap<u64, Ddl>,
     /// The ends of recent transactions.
     ends: BTreeMap<u64, LogPosition>,
     /// The source's rows after the last transaction that was taken, as far as the log shows them.
@@ -273,7 +273,7 @@ impl Source {
         while self.ends.first_key_value().is_some_and(|(first, _)| first + Self::MAX_ENDS < number) {
             self.ends.pop_first();
         }
-        self.ddls.extend(transaction.statement.clone().map(|sql| (number, sql)));
+        self.ddls.extend(transaction.ddl.clone().map(|ddl| (number, ddl)));
         self.pending.insert(number, transaction);
         self.next = Some(number + 1);
     }
@@ -290,22 +290,22 @@ impl Source {
             for Change { step, .. } in &transaction.steps {
                 self.rows.follow(step, 0);
             }
-            if let Some(statement) = &transaction.statement {
-                self.forget(statement, &transaction.end);
+            if let Some(ddl) = &transaction.ddl {
+                self.forget(ddl, &transaction.end);
             }
         }
         Ok(Some(transaction))
     }
 
     /// A statement may have changed any table that it names. So the rows of these tables are not known any more.
-    fn forget(&mut self, statement: &str, end: &LogPosition) {
+    fn forget(&mut self, ddl: &Ddl, end: &LogPosition) {
         for (number, route) in self.routes.iter().enumerate() {
             let Some(Some(route)) = route else { continue };
             let name = self.reader.table(number);
-            match effect(statement) {
-                Effect::TableDef if names(statement, &name.table) => self.rows.forget(route.table),
-                Effect::Rows if names(statement, &name.table) => self.rows.lose(route.table),
-                Effect::Schema if names(statement, &name.schema) => self.rows.lose(route.table),
+            match effect(&ddl.sql) {
+                Effect::TableDef if ddl.names(name) => self.rows.forget(route.table),
+                Effect::Rows if ddl.names(name) => self.rows.lose(route.table),
+                Effect::Schema if names(&ddl.sql, &name.schema) => self.rows.lose(route.table),
                 Effect::TableDef | Effect::Rows | Effect::Schema => continue,
             }
             self.last_ddls.insert(route.table, end.clone());
@@ -375,12 +375,12 @@ impl Source {
         self.n_raw_bytes = 0;
     }
 
-    fn cut(&mut self, statement: Option<String>) {
+    fn cut(&mut self, sql: Option<String>) {
         self.n_raw_rows = 0;
         self.n_raw_bytes = 0;
         self.ahead.push_back(Transaction {
             steps: std::mem::take(&mut self.steps),
-            statement,
+            ddl: sql.map(|sql| Ddl { sql, database: self.reader.schema().to_owned() }),
             end: self.reader.position().clone(),
         });
     }
@@ -499,7 +499,7 @@ mod tests {
         source.next = Some(1);
         source.finish(&mut Tables::default()).unwrap();
         let found: Vec<Option<&str>> =
-            source.pending.values().map(|transaction| transaction.statement.as_deref()).collect();
+            source.pending.values().map(|transaction| Some(transaction.ddl.as_ref()?.sql.as_str())).collect();
         assert_eq!(found, [None, None, Some("ALTER TABLE t\n  ADD COLUMN w INT"), None]);
     }
 }

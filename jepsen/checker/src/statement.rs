@@ -1,5 +1,22 @@
 //! What the words of a statement say about its effect. No parser of the product is used for this.
 
+use dm_model::TableName;
+
+/// A DDL in a source's binlog.
+#[derive(Debug, Clone)]
+pub(crate) struct Ddl {
+    pub(crate) sql: String,
+    /// The default database of its session.
+    pub(crate) database: String,
+}
+
+impl Ddl {
+    /// Whether the statement may refer to this table, and not only to one with the same name in another database.
+    pub(crate) fn names(&self, table: &TableName) -> bool {
+        names(&self.sql, &table.table) && (self.database == table.schema || names(&self.sql, &table.schema))
+    }
+}
+
 pub(crate) fn is_ddl(sql: &str) -> bool {
     let first = first_word(sql);
     ["CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME"].iter().any(|word| first.eq_ignore_ascii_case(word))

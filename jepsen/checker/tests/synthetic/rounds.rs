@@ -23,8 +23,10 @@ enum Part {
     Done(u64, u64),
     Insert([u64; 2]),
     Delete([u64; 2]),
+    /// The default database, and the statement.
+    Ddl(&'static str, &'static str),
 }
-use Part::{Delete, Done, Fence, Insert, Planned, Progress, Table};
+use Part::{Ddl, Delete, Done, Fence, Insert, Planned, Progress, Table};
 
 const HISTORY: [[Part; 2]; 5] = [
     [Insert([1, 10]), Insert([2, 20])],
@@ -36,6 +38,8 @@ const HISTORY: [[Part; 2]; 5] = [
 
 #[derive(Default)]
 struct Run {
+    /// The source's transactions after [`HISTORY`].
+    later: Vec<Vec<Part>>,
     target: Vec<Vec<Part>>,
     is_replicated: bool,
     /// The bound is no integer, so the checker does not know the order.
@@ -85,6 +89,20 @@ impl Run {
         Self { target, is_replicated: true, ..Self::default() }
     }
 
+    /// Only the first chunk is copied. Transaction 6 changes its row, and is committed before the watermark covers `ddl`.
+    fn overtaking(ddl: Part) -> Self {
+        let mut run = Self::first_copy();
+        let change = [Delete([1, 12]), Insert([1, 13])];
+        run.later = vec![vec![ddl], change.to_vec()];
+        run.target.truncate(6);
+        run.target.extend([
+            [&[Progress(MAIN, 3, &[4])][..], &HISTORY[4]].concat(),
+            [&[Progress(MAIN, 4, &[6])][..], &change].concat(),
+            vec![Progress(MAIN, 6, &[])],
+        ]);
+        run
+    }
+
     fn chunk(&self, chunk: u64, view: Option<u64>) -> Vec<Vec<u8>> {
         let bound = if self.has_text_key { r"'\x01\x00\x00\x00a'" } else { r"'\x01\x00\x00\x001'" };
         let range = if chunk == 0 { format!("NULL {bound}") } else { format!("{bound} NULL") };
@@ -104,6 +122,12 @@ impl Run {
             ("dm_applier_progress", stream, row)
         };
         for (n, parts) in (0..).zip(transactions) {
+            if let [Ddl(database, sql)] = parts[..] {
+                text.event(text.end + 1, "GTID 0-1-1 ddl");
+                text.event(100 + 10 * n, "Query\tthread_id=1");
+                text.bytes.extend(format!("use `{database}`/*!*/;\n{sql}\n/*!*/;\n").bytes());
+                continue;
+            }
             text.begin();
             for part in parts {
                 let (meta, key, row) = match *part {
@@ -113,6 +137,7 @@ impl Run {
                         text.row(&format!("{verb} {table}"), &[(image, row.map(number).to_vec())]);
                         continue;
                     }
+                    Ddl(..) => panic!("a DDL is a transaction of its own"),
                     Progress(stream, low, above) => progress(stream, (low, 100 + 10 * low), above),
                     Fence(stream) => progress(stream, (0, 0), &[]),
                     Table(Some(stream), since) => ("dm_table_stream", 0, of_table(&format!("{stream} {since}"))),
@@ -131,12 +156,12 @@ impl Run {
     }
 
     fn check(&self) -> ProofResult {
-        let log = self.log("`app`.`s1`", &HISTORY.map(Vec::from));
+        let log = self.log("`app`.`s1`", &[&HISTORY.map(Vec::from)[..], &self.later].concat());
         let config = Config {
             meta_schema: "dm_meta".into(),
             subtasks: vec![SubtaskLog { task: "t".into(), source: "one".into(), rules: rules(), log }],
             tables: BTreeMap::from([(TableName::new("there", "m"), TableFacts { key: vec![0] })]),
-            tail: Tail::Settled,
+            tail: if self.later.is_empty() { Tail::Settled } else { Tail::Open },
             is_safe: false,
         };
         check(config, self.log("`there`.`m`", &self.target)).unwrap()
@@ -189,6 +214,18 @@ fn exactly_the_covered_changes_are_applied() {
     Run::first_copy().notices("in a covered range", |log| log.insert(5, uncovered.to_vec()));
     Run::table_copy().notices("was never committed", |log| log[10].truncate(2));
     Run::overwriting().notices("was never committed", |log| log[2].clear());
+}
+
+#[test]
+fn a_change_waits_only_for_ddls_of_its_own_table() {
+    for ddl in [Ddl("other", "CREATE TABLE s1 (id INT)"), Ddl("other", "ALTER TABLE s1 DROP PRIMARY KEY")] {
+        let verdict = Run::overtaking(ddl).check();
+        assert!(verdict.is_proven(), "{verdict}");
+        Run::overtaking(ddl).notices("does not change it", |log| log[7].truncate(1));
+    }
+    for ddl in [Ddl("app", "ALTER TABLE s1 DROP PRIMARY KEY"), Ddl("other", "ALTER TABLE app.s1 DROP PRIMARY KEY")] {
+        Run::overtaking(ddl).notices("in a covered range", |_| ());
+    }
 }
 
 #[test]
