@@ -28,11 +28,14 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// The checkpoints that record more rows or a larger range, each with its predecessor.
+    /// The checkpoints that record more rows or a larger range, each with its predecessor. A restart marker is none of
+    /// them, even if it keeps the row count of the chunk that it replaces.
     pub(crate) fn advanced(&self) -> impl Iterator<Item = (&ChunkImage, Option<&ChunkImage>)> {
         let begun = self.written.iter().filter(|chunk| chunk.n_rows > 0 || chunk.copied_end().is_some());
         begun.map(|chunk| (chunk, self.before.get(&(chunk.table.clone(), chunk.chunk)))).filter(|(chunk, before)| {
-            before.is_none_or(|before| (before.n_rows, before.copied_end()) != (chunk.n_rows, chunk.copied_end()))
+            let has_new_end =
+                |before: &ChunkImage| chunk.copied_end().is_some_and(|end| before.copied_end() != Some(end));
+            before.is_none_or(|before| before.n_rows != chunk.n_rows || has_new_end(before))
         })
     }
 

@@ -21,12 +21,14 @@ enum Part {
     Planned(u64),
     /// A chunk of one row, and the last transaction in its view.
     Done(u64, u64),
+    /// Such a chunk as a restart marker: it keeps its count and its view, but covers nothing.
+    Stale(u64, u64),
     Insert([u64; 2]),
     Delete([u64; 2]),
     /// The default database, and the statement.
     Ddl(&'static str, &'static str),
 }
-use Part::{Ddl, Delete, Done, Fence, Insert, Planned, Progress, Table};
+use Part::{Ddl, Delete, Done, Fence, Insert, Planned, Progress, Stale, Table};
 
 const HISTORY: [[Part; 2]; 5] = [
     [Insert([1, 10]), Insert([2, 20])],
@@ -144,6 +146,11 @@ impl Run {
                     Table(None, since) => ("dm_table_stream", 0, of_table(&format!("NULL {since}"))),
                     Planned(chunk) => ("dm_snapshot_chunk", chunk, self.chunk(chunk, None)),
                     Done(chunk, view) => ("dm_snapshot_chunk", chunk, self.chunk(chunk, Some(view))),
+                    Stale(chunk, view) => {
+                        let mut row = self.chunk(chunk, Some(view));
+                        row[9] = number(2);
+                        ("dm_snapshot_chunk", chunk, row)
+                    }
                 };
                 match stored.insert((meta, key), row.clone()) {
                     Some(before) => text.row(&format!("UPDATE `dm_meta`.`{meta}`"), &[("WHERE", before), ("SET", row)]),
@@ -226,6 +233,27 @@ fn a_change_waits_only_for_ddls_of_its_own_table() {
     for ddl in [Ddl("app", "ALTER TABLE s1 DROP PRIMARY KEY"), Ddl("other", "ALTER TABLE app.s1 DROP PRIMARY KEY")] {
         Run::overtaking(ddl).notices("in a covered range", |_| ());
     }
+}
+
+#[test]
+fn a_finished_chunk_may_become_a_restart_marker() {
+    let restarting = || {
+        let mut run = Run::first_copy();
+        run.target.splice(
+            6..6,
+            [
+                vec![Fence(COPY), Stale(0, 0)],
+                vec![Fence(COPY), Delete([1, 11])],
+                vec![Fence(COPY), Planned(0)],
+                vec![Fence(COPY), Insert([1, 11]), Done(0, 2)],
+            ],
+        );
+        run
+    };
+    let verdict = restarting().check();
+    assert!(verdict.is_proven(), "{verdict}");
+    restarting().notices("commits no transaction", |log| log[6].push(Insert([0, 0])));
+    restarting().notices("commits no transaction", |log| log.swap(6, 7));
 }
 
 #[test]
