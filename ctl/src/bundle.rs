@@ -8,6 +8,7 @@ pub(crate) mod collect;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
+use dm_insight::redact;
 
 /// The text of a file before redaction.
 pub(crate) enum Content {
@@ -33,13 +34,13 @@ impl Bundle {
         let path = path.iter().map(|name| file_name(name)).collect::<Vec<_>>().join("/");
         let redacted = content.and_then(|content| match content {
             Content::Generated(text) => Ok(text),
-            Content::Status(json) => dm_redact::status(&json).context("the response is not valid JSON"),
-            Content::Config(yaml) => dm_redact::config(&yaml).context("the file is not valid YAML"),
-            Content::Log(lines) => Ok(dm_redact::log(&lines)),
+            Content::Status(json) => redact::status(&json).context("the response is not valid JSON"),
+            Content::Config(yaml) => redact::config(&yaml).context("the file is not valid YAML"),
+            Content::Log(lines) => Ok(redact::log(&lines)),
         });
         match redacted {
             Ok(text) => self.files.insert(path, text),
-            Err(error) => self.missing.insert(path, dm_redact::message(&format!("{error:#}"))),
+            Err(error) => self.missing.insert(path, redact::message(&format!("{error:#}"))),
         };
     }
 

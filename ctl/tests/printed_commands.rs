@@ -99,7 +99,7 @@ fn mistakes_are_found() {
 #[test]
 fn every_command_in_a_text_is_valid() {
     let (mut dmctl, mut texts) = (dmctl::command(), Vec::new());
-    for folder in ["core", "ctl", "demo", "master", "proxy", "worker", "docs/reference/causes"] {
+    for folder in ["core", "ctl", "cutover", "demo", "master", "proxy", "worker", "docs/reference/causes"] {
         read_texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut texts);
     }
     let names = Vec::from_iter(dmctl.get_subcommands().map(Command::get_name)).join("|");

@@ -115,7 +115,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
         placements: Placements::new(now()),
         progress: ProgressQueue::default(),
         proxies: Proxies::default(),
-        statements: dm_statement_job::Jobs::default(),
+        statements: dm_statement_check::Jobs::default(),
         cancel: CancellationToken::new(),
     }))
 }

@@ -32,7 +32,7 @@ pub struct LeaderState {
     pub statuses: Statuses,
     pub placements: Placements,
     pub progress: ProgressQueue,
-    pub statements: dm_statement_job::Jobs,
+    pub statements: dm_statement_check::Jobs,
     pub proxies: Proxies,
     pub cancel: CancellationToken,
 }

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use dm_mysql::{Connector, Purpose, query::typed};
 use dm_proxy_gate::Side;
-use dm_proxy_login::Authenticator;
+use dm_proxy_sessions::login::Authenticator;
 use futures::future::join_all;
 use tokio::{
     net::{UdpSocket, lookup_host},

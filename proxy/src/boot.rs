@@ -16,8 +16,10 @@ use dm_config::{
     server_tls::{RawTls, TlsPaths},
 };
 use dm_proto::proxy::Hello;
-use dm_proxy_login::{Authenticator, ClientTls};
-use dm_proxy_sessions::{Options, Service};
+use dm_proxy_sessions::{
+    Options, Service,
+    login::{Authenticator, ClientTls},
+};
 use dm_runtime::{
     Shutdown, Tasks,
     metrics::Metrics,

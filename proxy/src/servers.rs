@@ -7,7 +7,7 @@ use dm_config::{
 };
 use dm_proto::proxy::Welcome;
 use dm_proxy_gate::Side;
-use dm_proxy_login::{Server, ServerTls};
+use dm_proxy_sessions::login::{Server, ServerTls};
 
 use crate::flags::Flags;
 

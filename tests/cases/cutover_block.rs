@@ -1,4 +1,4 @@
-//! The write block of a cutover (`dm-write-block`) on real servers, without a master.
+//! The write block of a cutover (`dm_cutover::write_block`) on real servers, without a master.
 
 #[path = "cutover_block/events.rs"]
 mod events;

@@ -1,4 +1,4 @@
-//! The checklist of a cutover (`dm-checklist`) on real servers, without a master. Each story runs the commands of its
+//! The checklist of a cutover on real servers, without a master. Each story runs the commands of its
 //! findings, and ends with an item that is `ok`.
 
 #[path = "cutover_checklist/accounts.rs"]

@@ -2,14 +2,16 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover::{
+    Inventory, Migration,
+    reverse::{self, WayBack},
+};
 use dm_cutover_machine::{
     CommitPoint, Options,
     checklist::Severity::{self, Blocks, Fatal, Warning},
     options::Reverse,
 };
-use dm_inventory::{Inventory, Migration};
 use dm_model::TableName;
-use dm_reverse::WayBack;
 use dm_tests::{Server, ServerKind, ServerOptions, config_text};
 
 const RULES: &str = "block-allow-list: {b: {do-dbs: ['app*'], except-tables: [{db-name: '*', tbl-name: history}]}}";
@@ -72,7 +74,7 @@ fn resolve(task: &str, source: &str) -> Result<SubtaskConfig> {
 }
 
 async fn plan(migration: &Migration, irreversible: &[String]) -> Result<WayBack> {
-    let planned = async { dm_reverse::plan(migration, &Inventory::read(migration).await?, irreversible, None).await };
+    let planned = async { reverse::plan(migration, &Inventory::read(migration).await?, irreversible, None).await };
     Box::pin(planned).await.map_err(|failure| anyhow!("{failure}"))
 }
 
@@ -119,9 +121,9 @@ async fn the_way_back_of_mariadb() -> Result<()> {
 
     let migration = pair.migration("", "", Reverse::Never)?;
     let (target, _) =
-        dm_reverse::target_position(&mut migration.connect_target().await?).await.map_err(|it| anyhow!("{it}"))?;
+        reverse::target_position(&mut migration.connect_target().await?).await.map_err(|it| anyhow!("{it}"))?;
     let point = CommitPoint { target, ..CommitPoint::default() };
-    let loss = || dm_reverse::possible_loss(&migration, &point, None);
+    let loss = || reverse::possible_loss(&migration, &point, None);
     pair.target.execute(&["INSERT INTO app.t VALUES (2)"]).await?;
     let alive = loss().await;
     ensure!(alive.is_target_alive && alive.text.contains("is lost"), "{alive:?}");
@@ -137,7 +139,7 @@ async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
     ensure!(way.item.summary.ends_with("`app_other`."), "{way:?}");
     let files = way.task.context("a task")?;
     let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
-    let back = resolve(&dm_reverse::task_file(&files, &end), &files.source_file)?;
+    let back = resolve(&reverse::task_file(&files, &end), &files.source_file)?;
     let there = &migration.sources[0].config;
     ensure!((&back.timezone, back.case, &back.online_ddl) == (&there.timezone, there.case, &there.online_ddl));
     ensure!((back.from.port, back.target.port) == (pair.target.port(), pair.source.port()));
@@ -156,7 +158,7 @@ async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
     let task = plan(&migration, &[]).await?.task.context("a task")?;
     let start = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     let codes = || async {
-        let failure = Box::pin(dm_reverse::check_late_start(&migration, &task, &start, None)).await.err();
+        let failure = Box::pin(reverse::check_late_start(&migration, &task, &start, None)).await.err();
         failure.into_iter().flat_map(|it| it.0).map(|it| it.code).collect::<Vec<_>>()
     };
     pair.target.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM mover"]).await?;

@@ -1,5 +1,6 @@
 //! Interprets measurements for operators: why a subtask is slow, what has happened to a task, and when to notify
-//! somebody (ADR 50). There is no I/O and no clock here, and nothing here affects replication.
+//! somebody (ADR 50). [`redact`] prepares such information for a support bundle. There is no I/O and no clock here, and
+//! nothing here affects replication.
 //!
 //! ```
 //! use dm_insight::explain::{Cause, Measured, explain};
@@ -10,6 +11,7 @@
 pub mod explain;
 pub mod notification;
 pub mod profile;
+pub mod redact;
 pub mod retention;
 pub mod samples;
 mod text;

@@ -11,6 +11,7 @@ pub mod error_number;
 pub mod facts;
 pub mod inspector;
 pub mod query;
+pub mod read_replica;
 pub mod replica_status;
 pub mod source;
 pub mod text;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use dm_cutover::inverse::grant_pattern;
 use dm_model::{
     Product, Provider,
     name::{matches_pattern, quote_identifier},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector, privileges::Grants, text::literal};
+use dm_rules::pattern::grant_pattern;
 
 /// What an account is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,13 +4,17 @@
 //! or not of, a set). A `[` without a `]` is an ordinary character. A text with a leading `~` is a regular expression
 //! that may match anywhere in the name. Matching is a pure function of pattern and name; only compiling can fail.
 
+mod conversion;
 mod regexes;
 
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use self::regexes::LIMIT_MIB;
-pub use self::regexes::Regexes;
+pub use self::{
+    conversion::{escape, grant_pattern, literal},
+    regexes::Regexes,
+};
 
 /// Whether `Shop` and `shop` are the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

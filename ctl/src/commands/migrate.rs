@@ -16,7 +16,7 @@ mod validated;
 mod watch;
 
 use anyhow::{Result, anyhow, ensure};
-use dm_cutover::{rollback_plan, rollback_plan::reverse_name};
+use dm_cutover_rules::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
     Migration, Request,
     start::{self, History, Intent, Start},

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::{Html, Response};
 use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
-use dm_cutover::rollback_plan;
+use dm_cutover_rules::rollback_plan;
 use dm_model::TaskName;
 use dm_proto::pb::{self, master_server::Master};
 use dm_state::State;

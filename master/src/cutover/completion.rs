@@ -3,18 +3,20 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use dm_cutover::rollback_plan::reverse_source_id;
+use dm_cutover::{
+    Result, reverse,
+    write_block::{self, Watch},
+};
 use dm_cutover_machine::{
     CommitPoint, Cutover, Event, Step,
     checklist::{Finding, Severity},
     plan::Role,
 };
-use dm_inventory::Result;
+use dm_cutover_rules::rollback_plan::reverse_source_id;
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
-use dm_write_block::Watch;
 use prost::Message;
 use tokio::time::sleep;
 use tracing::{error, warn};
@@ -32,7 +34,7 @@ pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspec
     let lifted = async {
         let mut target = if let Some(target) = target { target } else { session::target(run).await? };
         run.migration.say("the target to accept writes");
-        Box::pin(dm_write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
+        Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
     tokio::try_join!(Box::pin(lifted), run.mark_cut_over(true)).map(drop)
 }
@@ -51,7 +53,7 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
             Err(error) => warn!(task = %migration.task, %error, "the cutover has no validation report"),
         }
     }
-    run.store(WAY_BACK, &dm_reverse::advice_without_task(migration, point)).await?;
+    run.store(WAY_BACK, &reverse::advice_without_task(migration, point)).await?;
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
@@ -76,7 +78,7 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
     }
     let mut source = session::source(run, 0).await?;
     for block in &cutover.plan.blocks {
-        Box::pin(dm_write_block::admit_reverse(&mut source, block, held)).await?;
+        Box::pin(write_block::admit_reverse(&mut source, block, held)).await?;
     }
     // The target's binlog already has the rows that its own triggers write.
     for trigger in cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
@@ -86,7 +88,7 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
     // An earlier migration of this name may have left the source, with another address.
     run.stop_task(&record.opposite, task.source_id.as_str()).await?;
     run.create_source(&task.source_id, &task.source_file).await?;
-    let task = dm_reverse::task_file(task, start);
+    let task = reverse::task_file(task, start);
     run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
 }
 

@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
+use dm_cutover::{Result, proof};
 use dm_cutover_machine::{
     Cause, Cutover, Event, Next, Step, View,
     checklist::{Finding, Severity},
     options::{Runner, TrafficCommand},
 };
-use dm_inventory::Result;
 use dm_model::error::Chain;
 use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
@@ -252,7 +252,7 @@ async fn keep_urgent(run: &Run<'_>) -> Infallible {
     tokio::select! {
         biased;
         () = until(run, |cutover| !cutover.step.is_some_and(Step::precedes_commit)) => std::future::pending().await,
-        never = dm_cutover_proof::keep_urgent(&run.migration) => never,
+        never = proof::keep_urgent(&run.migration) => never,
     }
 }
 

@@ -1,19 +1,22 @@
 //! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
 
-use dm_checklist::Fingerprint;
 use dm_config::TaskConfig;
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover::{
+    Inventory, Migration, Result,
+    checklist::{self, Fingerprint},
+    proof::{self, Data, Effort, TaskStatus},
+    reverse, write_block,
+};
 use dm_cutover_machine::{
     checklist::{Checklist, Item, Topic},
     options::Reverse,
     plan::{Plan, Program, Restriction},
 };
-use dm_cutover_proof::{Data, Effort, TaskStatus};
-use dm_inventory::{Inventory, Migration, Result};
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::{TaskName, error::Chain};
 use dm_proto::pb;
 use dm_state::{State, record::DesiredStage};
-use dm_statement_job::Throttles;
+use dm_statement_check::Throttles;
 
 use crate::{
     api::{self, StateView},
@@ -51,7 +54,7 @@ impl TaskStatus for LocalStatus<'_> {
 
     async fn compare_idle(&self, id: &dm_model::SubtaskId) -> Result<()> {
         let compared = Box::pin(crate::jobs::compare_idle(self.context, id)).await?;
-        compared.map_err(|report| dm_cutover_proof::not_compared(&id.source, report.message))
+        compared.map_err(|report| proof::not_compared(&id.source, report.message))
     }
 }
 
@@ -59,7 +62,7 @@ impl TaskStatus for LocalStatus<'_> {
 pub(super) async fn data(status: &LocalStatus<'_>, migration: &Migration, effort: Effort) -> Result<Data> {
     migration.say("the list of tables");
     let inventory = Box::pin(Inventory::read(migration)).await?;
-    Box::pin(dm_cutover_proof::check(migration, &inventory, status, effort)).await
+    Box::pin(proof::check(migration, &inventory, status, effort)).await
 }
 
 /// The other items, and the plan. It lists the tables again, because hours may have passed.
@@ -68,26 +71,26 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
     let (target_restrictions, mut of_writers) =
-        Box::pin(dm_write_block::survey_target(migration, inherited(&state, migration))).await?;
+        Box::pin(write_block::survey_target(migration, inherited(&state, migration))).await?;
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
     });
     let own_locks: Vec<_> = own_locks.collect();
-    let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks)).await?;
+    let review = Box::pin(checklist::review(migration, &inventory, &own_locks)).await?;
     let last = status.leading.statements.last(&migration.task);
     let throttles = throttles(&state, &migration.task);
     let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
     let statements =
-        dm_statement_job::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
+        dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
     let key = status.context.secret_key.as_ref();
-    let mut way_back = Box::pin(dm_reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
+    let mut way_back = Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         way_back = way_back.with_name_taken(migration);
     }
     let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
-    let survey = Box::pin(dm_write_block::survey(migration, &inventory, starts_reverse)).await?;
+    let survey = Box::pin(write_block::survey(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
     // The sessions of a silent proxy cannot be told from those that bypass it.
     if !proxies.is_empty() && proxies.iter().all(|(_, census)| census.is_ok()) {
@@ -97,7 +100,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     }
     let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat());
     let mut items = [vec![data.item, statements, writers, way_back.item], review.items].concat();
-    items.extend(Box::pin(dm_checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
+    items.extend(Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
     items.sort_by_key(|item| item.topic);
     let running =
         state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);

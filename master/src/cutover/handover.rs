@@ -3,18 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_checklist::Fingerprint;
+use dm_cutover::{
+    Inventory, Result,
+    checklist::{self, Fingerprint},
+    proof::{self, Drain, Effort},
+    reverse,
+    write_block::{self, Watch},
+};
 use dm_cutover_machine::{
     CommitPoint, Cutover, Event,
     checklist::{Checklist, Topic},
     plan::{Program, Role},
 };
-use dm_cutover_proof::{Drain, Effort};
-use dm_inventory::{Inventory, Result};
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_state::record::{CutoverRecord, SubtaskFiles};
-use dm_write_block::Watch;
 use futures::future::try_join_all;
 
 use super::{
@@ -61,7 +64,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         job.cancel.cancel();
     }
     if migration.options.recompares {
-        dm_cutover_proof::request_round(migration).await?;
+        proof::request_round(migration).await?;
     }
     // The comparison can take hours, so the other items get the chance to block first.
     let mut evaluation =
@@ -89,7 +92,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
 
 pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Checked) -> Result<Prepared> {
     let migration = &run.migration;
-    Box::pin(dm_checklist::analyze(migration, &checked.inventory)).await?;
+    Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
     let mut target = session::target(run).await?;
     create_all(run, &mut target, &record.cutover, Role::Passive).await?;
     migration.say("the proxies to connect to the target");
@@ -130,8 +133,7 @@ impl Prepared {
         let (migration, held) = (&run.migration, self.held.as_ref());
         let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
             let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-            Box::pin(dm_write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?, held))
-                .await
+            Box::pin(write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?, held)).await
         });
         let bypassers: Vec<_> = try_join_all(blocks).await?.into_iter().flatten().collect();
         if !bypassers.is_empty() {
@@ -156,7 +158,7 @@ impl Prepared {
         run.migration.say("the last check for writes");
         let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));
         let ((), (target, target_timestamp)) =
-            tokio::try_join!(verified, Box::pin(dm_reverse::target_position(&mut self.target)))?;
+            tokio::try_join!(verified, Box::pin(reverse::target_position(&mut self.target)))?;
         self.primaries.confirm().await?;
         if cutover.starts_reverse() && target.is_none() {
             return Err(Problem::Reconfigured.into());

@@ -5,11 +5,11 @@ pub(crate) mod stream;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use dm_cutover::{Migration, Result, Source, listed};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
 };
-use dm_inventory::{Migration, Result, Source, listed};
 use dm_proto::proxy::{Census, ClientSession, Survey, answer, question};
 use dm_proxy_gate::{Order, Phase};
 use dm_proxy_protocol::Programs;

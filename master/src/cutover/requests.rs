@@ -3,14 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover::{
+    Failure,
+    proof::{self, Effort},
+};
 use dm_cutover_machine::{
     Cause, Event, Options, Refusal,
     checklist::Topic,
     options::{BlockKind, Reverse, Runner, Traffic, TrafficCommand},
 };
-use dm_cutover_proof::Effort;
-use dm_inventory::Failure;
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::TaskName;
 use dm_proto::pb::{self, CutoverOp};
 use dm_proxy_gate::Policy;
@@ -59,14 +61,14 @@ pub(crate) async fn check(
     let migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
-        dm_cutover_proof::request_round(&migration).await.map_err(failed)?;
+        proof::request_round(&migration).await.map_err(failed)?;
     }
     let data = if request.compare || migration.options.recompares {
         tokio::select! {
             biased;
             data = Box::pin(data(&status, &migration, Effort::Compare)) => Some(data),
             () = sleep(COMPARE_WAIT) => None,
-            never = Box::pin(dm_cutover_proof::keep_urgent(&migration)) => match never {},
+            never = Box::pin(proof::keep_urgent(&migration)) => match never {},
         }
     } else {
         Some(Box::pin(data(&status, &migration, Effort::Stored)).await)

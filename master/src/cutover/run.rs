@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover::{Failure, Migration, Result};
 use dm_cutover_machine::{Cutover, Event, Options, Secret};
-use dm_inventory::{Failure, Migration, Result};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{

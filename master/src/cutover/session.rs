@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
-use dm_cutover::rollback_plan::{reverse_name, reverse_source_id};
+use dm_cutover::{Result, checklist};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
     plan::Program,
 };
-use dm_inventory::Result;
+use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_mysql::{inspector::Inspector, text::literal};
 use tokio::time::{Instant, sleep};
 
@@ -39,7 +39,7 @@ pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
 
 pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
     run.migration.say(format!("the metadata lock to create {}, which an open transaction holds", program.title));
-    dm_checklist::create(session, program).await
+    checklist::create(session, program).await
 }
 
 /// For the steps that must end: a refusal becomes a finding, and only a lost connection is a failure.
@@ -52,7 +52,7 @@ pub(super) async fn create_or_report(run: &Run<'_>, session: &mut Inspector, pro
 
 pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
     run.migration.say(format!("the metadata lock to remove {}, which an open transaction holds", program.title));
-    dm_checklist::remove(session, program).await
+    checklist::remove(session, program).await
 }
 
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {

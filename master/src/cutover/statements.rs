@@ -7,7 +7,7 @@ use dm_model::TaskName;
 use dm_proto::pb;
 use dm_runtime::clock;
 use dm_state::Rejection;
-use dm_statement_job::{Detail, Job, decode_log};
+use dm_statement_check::{Detail, Job, decode_log};
 use tokio::sync::watch;
 
 use super::{

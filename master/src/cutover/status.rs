@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use dm_cutover::write_block;
 use dm_cutover_machine::{
     Cause, Cutover, Stage, Step,
     checklist::{Checklist, Finding, Item, Severity, Topic},
@@ -175,7 +176,7 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
                 .iter()
                 .flat_map(|it| &it.restrictions)
                 .filter(lasts)
-                .map(dm_write_block::describe)
+                .map(write_block::describe)
                 .collect(),
             binlog: end.map(|it| it.position.to_string()).unwrap_or_default(),
             binlog_gtid: end.and_then(|it| it.gtid.as_ref()).map(ToString::to_string).unwrap_or_default(),

@@ -1,9 +1,9 @@
 //! The steps that take a cutover back. Each needs only the record, is repeated until it succeeds, and undoes everything
 //! that the entered steps may have done.
 
-use dm_cutover::rollback_plan::{reverse_name, reverse_source_id};
+use dm_cutover::{Result, proof, write_block};
 use dm_cutover_machine::{Cause, Cutover, Event, Step, plan::Role};
-use dm_inventory::Result;
+use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_proto::pb;
 use dm_state::record::{CutoverRecord, DesiredStage};
 use futures::future::join_all;
@@ -28,7 +28,7 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
     let lifts = run.migration.sources.iter().enumerate().map(|(source_idx, source)| async move {
         let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
         let Some(block) = block.filter(|it| !it.restrictions.is_empty()) else { return Ok(()) };
-        Box::pin(dm_write_block::lift(&mut session::source(run, source_idx).await?, &block.restrictions)).await
+        Box::pin(write_block::lift(&mut session::source(run, source_idx).await?, &block.restrictions)).await
     });
     join_all(lifts).await.into_iter().collect::<Result<()>>()?;
     // The target may have died before `Step::Finish`. It has the triggers, so the paused task must not be resumed.
@@ -49,10 +49,10 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
         session::remove(run, &mut target, program).await?;
     }
     if cutover.commit_point.is_some() {
-        Box::pin(dm_write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
+        Box::pin(write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
         run.mark_cut_over(false).await?;
         // The application may have written to the target.
-        dm_cutover_proof::request_round(&run.migration).await?;
+        proof::request_round(&run.migration).await?;
         restart(run, record).await?;
     }
     if cutover.has_entered(Step::HandOver) {

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
+use dm_cutover::{Migration, Result, proof::TaskStatus, reverse};
 use dm_cutover_machine::{Cause, Step, plan::Role};
-use dm_cutover_proof::TaskStatus;
-use dm_inventory::{Migration, Result};
 use dm_model::{SubtaskId, shell_word};
 use dm_state::{Rejection, record::CutoverRecord};
 use tokio::sync::watch;
@@ -23,7 +22,7 @@ pub(super) async fn check_reverse(context: &Context, leading: &LeaderState, reco
     }
     let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
     let migration = migration(context, record)?;
-    Box::pin(dm_reverse::check_late_start(&migration, task, start, context.secret_key.as_ref())).await
+    Box::pin(reverse::check_late_start(&migration, task, start, context.secret_key.as_ref())).await
 }
 
 /// What the source would lack after an undo for `cause`, and what the operator can do instead, in sentences.
@@ -40,7 +39,7 @@ pub(super) async fn possible_loss(
     // A reverse task without a worker has no status.
     let subtask = status.sources.into_iter().flat_map(|source| source.sub_task_status).next().unwrap_or_default();
     let point = cutover.commit_point.clone().unwrap_or_default();
-    let loss = Box::pin(dm_reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
+    let loss = Box::pin(reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
 
     let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
     let mut lines = vec![loss.text];

@@ -12,7 +12,7 @@ use dm_state::{
     State,
     record::{Proxy, Route},
 };
-use dm_statement_job::{Proxied, decode_proxied};
+use dm_statement_check::{Proxied, decode_proxied};
 use futures::future::join_all;
 use tokio::{
     sync::{mpsc, oneshot, watch},

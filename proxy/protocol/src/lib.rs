@@ -15,6 +15,7 @@
 mod diagnostics;
 mod dialect;
 mod error;
+pub mod handshake;
 mod link;
 pub mod packet;
 mod prepared;

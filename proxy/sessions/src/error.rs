@@ -17,7 +17,7 @@ pub(crate) enum End {
     #[error("the server has closed the connection during a command")]
     CommandRejected,
     #[error(transparent)]
-    ChangeUser(#[from] dm_proxy_login::Error),
+    ChangeUser(#[from] crate::login::Error),
     #[error(transparent)]
     Violation(#[from] Violation),
     #[error("a cutover has closed it")]

@@ -15,6 +15,7 @@
 
 mod error;
 mod handle;
+pub mod login;
 mod options;
 mod pump;
 mod registry;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use dm_proxy_gate::Side;
-use dm_proxy_login::{Authenticator, Server};
+
+use crate::login::{Authenticator, Server};
 
 pub struct Options {
     pub source: Server,

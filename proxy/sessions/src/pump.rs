@@ -13,13 +13,13 @@ use std::{
 };
 
 use dm_proxy_gate::{Policy, Side};
-use dm_proxy_login::{Connection, Identity, Stream};
 use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link as _, Pin, Programs, Session, Snapshot, Step};
 use tokio::time::{Instant, timeout};
 
 use crate::{
     Recorder,
     error::{End, Result},
+    login::{Connection, Identity, Stream},
     socket::{COM_QUIT, Socket, error_packet},
     standby::StandbyConnection,
     ticket::Ticket,

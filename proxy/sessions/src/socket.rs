@@ -6,13 +6,14 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-use dm_proxy_login::Stream;
 use dm_proxy_protocol::{Link, packet};
 use futures::FutureExt as _;
 use tokio::{
     io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf},
     task::coop::unconstrained,
 };
+
+use crate::login::Stream;
 
 pub(crate) const COM_QUIT: [u8; 5] = [1, 0, 0, 0, 0x01];
 const COM_PING: [u8; 5] = [1, 0, 0, 0, 0x0e];

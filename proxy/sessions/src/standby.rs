@@ -8,7 +8,6 @@ use std::{
 };
 
 use dm_proxy_gate::Side;
-use dm_proxy_login::Identity;
 use dm_proxy_protocol::{Dialect, Error, Pin, Snapshot};
 use futures::FutureExt as _;
 use tokio::{
@@ -18,6 +17,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
+    login::Identity,
     registry::Shared,
     socket::{COM_QUIT, Socket},
 };
@@ -188,9 +188,9 @@ async fn trial(
     Err(Failure::Unavailable(reason))
 }
 
-impl From<dm_proxy_login::Error> for Failure {
-    fn from(error: dm_proxy_login::Error) -> Self {
-        use dm_proxy_login::Error::{Connection, Protocol, Refused, Tls};
+impl From<crate::login::Error> for Failure {
+    fn from(error: crate::login::Error) -> Self {
+        use crate::login::Error::{Connection, Protocol, Refused, Tls};
         let is_busy = matches!(&error, Refused(refusal) if ER_BUSY.contains(&refusal.code));
         if error.is_locked() {
             Self::Locked(error.to_string())

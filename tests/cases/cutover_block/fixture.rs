@@ -10,11 +10,13 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover::{
+    Inventory, Migration,
+    write_block::{self, Survey, Watch},
+};
 use dm_cutover_machine::{CommitPoint, Options, options::BlockKind, plan::WriteBlock};
-use dm_inventory::{Inventory, Migration};
 use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, config_text, wait};
-use dm_write_block::{Survey, Watch};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use tokio::{sync::watch, task::JoinSet};
 
@@ -113,7 +115,7 @@ impl<'a> Shop<'a> {
     pub(crate) async fn survey_as(&self, user: &str, options: Options, starts_reverse: bool) -> Result<Attempt> {
         let (migration, progress) = migration(user, self.source, self.target, options)?;
         let inventory = ok(Inventory::read(&migration).await)?;
-        let survey = ok(sendable(dm_write_block::survey(&migration, &inventory, starts_reverse)).await)?;
+        let survey = ok(sendable(write_block::survey(&migration, &inventory, starts_reverse)).await)?;
         Ok(Attempt { migration, survey, progress })
     }
 
@@ -150,7 +152,7 @@ impl Attempt {
 
     /// Fails unless the block has this kind and these restrictions.
     pub(crate) fn plans(self, kind: BlockKind, restrictions: &[&str]) -> Result<Self> {
-        let mut planned: Vec<String> = self.block().restrictions.iter().map(dm_write_block::describe).collect();
+        let mut planned: Vec<String> = self.block().restrictions.iter().map(write_block::describe).collect();
         // Only MySQL has it.
         planned.retain(|it| it != "super_read_only on");
         ensure!(self.block().kind == kind && planned == restrictions, "{:#?}", self.survey);
@@ -166,7 +168,7 @@ impl Attempt {
         let (migration, mut session) = (&self.migration, self.session().await?);
         let mut watch = ok(sendable(Watch::connect(migration)).await)?;
         let outage = sendable(async {
-            dm_write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;
+            write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;
             let sources = watch.mark(migration).await?;
             watch.verify(migration, &self.survey.blocks).await.map(|()| sources)
         });
@@ -175,13 +177,13 @@ impl Attempt {
     }
 
     pub(crate) async fn admit_reverse(&self) -> Result<()> {
-        ok(sendable(dm_write_block::admit_reverse(&mut self.session().await?, self.block(), &[].into())).await)
+        ok(sendable(write_block::admit_reverse(&mut self.session().await?, self.block(), &[].into())).await)
     }
 
     /// Twice, as after a change of the leader.
     pub(crate) async fn lift(&self) -> Result<()> {
         for _ in 0..2 {
-            ok(sendable(dm_write_block::lift(&mut self.session().await?, &self.block().restrictions)).await)?;
+            ok(sendable(write_block::lift(&mut self.session().await?, &self.block().restrictions)).await)?;
         }
         Ok(())
     }
@@ -221,7 +223,7 @@ pub(crate) fn with(kind: BlockKind) -> Options {
 }
 
 /// The error has the code of each finding.
-pub(crate) fn ok<T>(result: dm_inventory::Result<T>) -> Result<T> {
+pub(crate) fn ok<T>(result: dm_cutover::Result<T>) -> Result<T> {
     result.map_err(|failure| anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>()))
 }
 

@@ -1,6 +1,7 @@
 //! Whom each kind of block stops, and whom it leaves alone.
 
 use anyhow::{Result, ensure};
+use dm_cutover::write_block;
 use dm_cutover_machine::{Options, options::BlockKind};
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
@@ -58,13 +59,13 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     // On the way back, this server is the target.
     let (back, _) = migration("dm", shop.target, shop.source, Options::default())?;
     let (inherited, findings) =
-        ok(sendable(dm_write_block::survey_target(&back, attempt.block().restrictions.clone())).await)?;
+        ok(sendable(write_block::survey_target(&back, attempt.block().restrictions.clone())).await)?;
     ensure!(findings.is_empty() && inherited == attempt.block().restrictions[..2], "{inherited:?}");
     let mut session = attempt.session().await?;
-    ok(dm_write_block::lift(&mut session, &inherited).await)?;
+    ok(write_block::lift(&mut session, &inherited).await)?;
     application.await_commits().await?;
     application.stop().await;
-    ok(sendable(dm_write_block::reimpose(&mut session, &inherited)).await)?;
+    ok(sendable(write_block::reimpose(&mut session, &inherited)).await)?;
     ensure!(shop.login("app", None).await.is_err() && shop.source.number("SELECT @@read_only").await? == 1);
     Ok(())
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_cutover::write_block::{self, Watch};
 use dm_cutover_machine::{Options, options::BlockKind};
-use dm_write_block::Watch;
 use mysql_async::prelude::Queryable;
 
 use crate::fixture::{INCREMENT, Shop, ok, with};
@@ -61,7 +61,7 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
 
     let (migration, blocks) = (&earlier.migration, &earlier.survey.blocks);
     let mut watch = ok(Watch::connect(migration).await)?;
-    ok(dm_write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
+    ok(write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
     ok(watch.mark(migration).await)?;
     let findings = watch.verify(migration, blocks).await.err().map(|it| it.0).unwrap_or_default();
     ensure!(matches!(&findings[..], [it] if it.code == 61502 && it.command == kill), "{findings:?}");

@@ -1,10 +1,10 @@
 //! The evidence for a block, before and after the commit point.
 
 use anyhow::{Result, ensure};
+use dm_cutover::write_block::Watch;
 use dm_cutover_machine::{Options, options::BlockKind};
 use dm_mysql::inspector::Inspector;
 use dm_tests::{ServerKind, Version};
-use dm_write_block::Watch;
 use mysql_async::prelude::Queryable;
 
 use crate::fixture::{INCREMENT, Shop, fails, ok, sendable, with};

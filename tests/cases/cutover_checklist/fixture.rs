@@ -1,14 +1,16 @@
 //! The database `shop`, its copy `moved` in the target, and an operator who does what the findings say.
 
 use anyhow::{Context, Result, anyhow, ensure};
-use dm_checklist::Review;
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover::{
+    Inventory, Migration,
+    checklist::{self, Review},
+};
 use dm_cutover_machine::{
     Options,
     checklist::{Item, Topic},
     plan::Role,
 };
-use dm_inventory::{Inventory, Migration};
 use dm_tests::{Server, config_text};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use tokio::{process::Command, sync::watch};
@@ -67,7 +69,7 @@ impl<'a> Shop<'a> {
         let mut session = self.migration(user)?.connect_target().await?;
         for role in [Role::Passive, Role::Trigger, Role::Event] {
             for program in review.programs.iter().filter(|it| it.role == role).flat_map(|it| [it, it]) {
-                ok(dm_checklist::create(&mut session, program).await)?;
+                ok(checklist::create(&mut session, program).await)?;
             }
         }
         Ok(())
@@ -100,7 +102,7 @@ pub(crate) fn migration(
 
 pub(crate) async fn review(migration: &Migration) -> Result<Review> {
     let inventory = ok(Inventory::read(migration).await)?;
-    ok(Box::pin(dm_checklist::review(migration, &inventory, &[])).await)
+    ok(Box::pin(checklist::review(migration, &inventory, &[])).await)
 }
 
 pub(crate) fn item(review: &Review, topic: Topic) -> &Item {
@@ -141,6 +143,6 @@ pub(crate) async fn run_in_shell(review: &Review, command: &str) -> Result<()> {
 }
 
 /// The error has the code of each finding.
-pub(crate) fn ok<T>(result: dm_inventory::Result<T>) -> Result<T> {
+pub(crate) fn ok<T>(result: dm_cutover::Result<T>) -> Result<T> {
     result.map_err(|failure| anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>()))
 }

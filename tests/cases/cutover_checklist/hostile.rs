@@ -1,12 +1,12 @@
 //! Text from a hostile source runs only as the one definition that its own server has stored (ADR 72).
 
 use anyhow::{Context, Result, ensure};
-use dm_checklist::{check_object, create, remove};
-use dm_cutover::definition::Definition;
+use dm_cutover::checklist::{check_object, create, remove};
 use dm_cutover_machine::{
     checklist::Topic,
     plan::{Program, Role},
 };
+use dm_cutover_rules::definition::Definition;
 use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, ServerOptions, Version};
 use mysql_async::prelude::Queryable;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use dm_cutover::checklist;
 use dm_cutover_machine::{checklist::Topic, plan::Role};
 use dm_tests::wait;
 use mysql_async::prelude::Queryable;
@@ -53,7 +54,7 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(shop: &Sh
 
     let mut session = migration.connect_target().await?;
     for program in found.programs.iter().rev().filter(|it| it.role != Role::SourceTrigger).flat_map(|it| [it, it]) {
-        ok(dm_checklist::remove(&mut session, program).await)?;
+        ok(checklist::remove(&mut session, program).await)?;
     }
     let again = shop.expect(Topic::Objects, &[]).await?;
     ensure!(again.programs == found.programs && again.irreversible.is_empty(), "{:?}", again.irreversible);

@@ -1,9 +1,9 @@
 //! The items Schema, Settings and Statistics.
 
 use anyhow::{Result, ensure};
-use dm_cutover::rollback_plan::reverse_source_id;
+use dm_cutover::{Inventory, checklist};
 use dm_cutover_machine::checklist::Topic;
-use dm_inventory::Inventory;
+use dm_cutover_rules::rollback_plan::reverse_source_id;
 use dm_tests::ServerKind;
 use mysql_async::prelude::Queryable;
 
@@ -67,7 +67,7 @@ pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {
         async || anyhow::Ok(item(&shop.expect(Topic::Statistics, &[]).await?, Topic::Statistics).summary.clone());
     ensure!(summary().await? == "The cutover analyses 1 table first.");
     let migration = shop.migration("dm")?;
-    ok(dm_checklist::analyze(&migration, &ok(Inventory::read(&migration).await)?).await)?;
+    ok(checklist::analyze(&migration, &ok(Inventory::read(&migration).await)?).await)?;
     ensure!(
         shop.target.number("SELECT n_rows FROM mysql.innodb_table_stats WHERE table_name = 'customer'").await? == 2
     );

@@ -6,11 +6,10 @@ pub(crate) mod front;
 mod hostile;
 
 use anyhow::Result;
-use dm_proxy_login::{Error, ServerTls};
+use dm_proxy_sessions::login::{Error, ServerTls};
 use dm_tests::server::{Server, ServerOptions, Version};
-use mysql_async::{ChangeUserOpts, Conn, OptsBuilder, prelude::Queryable};
-
 use front::{Certificates, Front, plain, tls};
+use mysql_async::{ChangeUserOpts, Conn, OptsBuilder, prelude::Queryable};
 
 const ER_ACCESS_DENIED: u16 = 1045;
 const SHA2: &str = "CREATE USER sha IDENTIFIED WITH caching_sha2_password BY 'secret'";

@@ -5,8 +5,8 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use anyhow::{Context, Result, ensure};
 use dm_config::task::throttle::Throttle;
 use dm_model::SourceId;
+use dm_statement::verdict::{Count, Verdict};
 use dm_statement_check::Request;
-use dm_statement_verdict::{Count, Verdict};
 use mysql_async::prelude::Queryable;
 
 use crate::fixture::{Shop, expect, log, request};

@@ -7,11 +7,10 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
-use dm_cutover_proof::TaskStatus;
-use dm_inventory::{Inventory, Migration};
+use dm_cutover::{Inventory, Migration, proof::TaskStatus};
 use dm_proto::pb::{self, sub_task_status::Status};
+use dm_statement::verdict::{Report, Verdict};
 use dm_statement_check::Request;
-use dm_statement_verdict::{Report, Verdict};
 use dm_subtask::status::UnitView;
 use dm_tests::{Server, ServerOptions, Version, pair::Pair, subtask::Run};
 use dm_workload::{LogReader, Workload};
@@ -110,7 +109,7 @@ impl TaskStatus for Shop {
         pb::QueryStatusListResponse { sources: vec![source], ..Default::default() }
     }
 
-    async fn compare_idle(&self, _: &dm_model::SubtaskId) -> dm_inventory::Result<()> {
+    async fn compare_idle(&self, _: &dm_model::SubtaskId) -> dm_cutover::Result<()> {
         unreachable!("the check validates nothing")
     }
 }

@@ -4,6 +4,7 @@
 pub mod citations;
 pub mod code_map;
 pub mod dependencies;
+pub mod folders;
 pub mod import_cycles;
 pub mod sizes;
 pub mod stored_names;

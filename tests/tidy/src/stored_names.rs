@@ -11,7 +11,7 @@ use syn::{Attribute, Fields, Item, Type, ext::IdentExt};
 use crate::tree::Source;
 
 /// These have all types that are stored or sent between members. Task and source files are stored, too.
-const FOLDERS: [&str; 4] = ["core/", "master/raft/", "master/state/", "worker/"];
+const FOLDERS: [&str; 5] = ["core/", "cutover/machine/", "master/raft/", "master/state/", "worker/"];
 /// Attributes that change how a type is represented.
 const REPRESENTATION: [&str; 5] = ["tag", "content", "untagged", "transparent", "try_from"];
 

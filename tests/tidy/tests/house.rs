@@ -5,7 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, stored_names, tree, type_sizes, unused};
+use cargo_metadata::{Dependency, DependencyKind};
+use dm_tidy::{
+    citations, code_map, dependencies, folders, import_cycles, sizes, stored_names, tree, type_sizes, unused,
+};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
@@ -20,6 +23,35 @@ fn metadata() -> cargo_metadata::Metadata {
         .unwrap()
 }
 
+/// The folder of each crate, with the folders of its `wanted` dependencies in the workspace.
+fn crates(wanted: impl Fn(&Dependency) -> bool) -> unused::Crates {
+    let metadata = metadata();
+    let folder = |path: &Path| path.strip_prefix(&metadata.workspace_root).unwrap().to_owned();
+    let crates = metadata.packages.iter().map(|package| {
+        let uses = package.dependencies.iter().filter(|dep| wanted(dep));
+        let uses = uses.filter_map(|dep| Some(folder(dep.path.as_ref()?.as_std_path())));
+        (folder(package.manifest_path.parent().unwrap().as_std_path()), uses.collect())
+    });
+    crates.collect()
+}
+
+#[test]
+fn folders_are_layers() {
+    let found = folders::upward_imports(&crates(|dep| dep.kind != DependencyKind::Development));
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn names_follow_folders() {
+    let metadata = metadata();
+    let found = metadata.packages.iter().filter_map(|package| {
+        let folder = package.manifest_path.parent().unwrap().strip_prefix(&metadata.workspace_root).unwrap();
+        folders::wrong_name(folder.as_str(), &package.name)
+    });
+    let found: Vec<_> = found.collect();
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
 #[test]
 fn crates_depend_downwards_only() {
     let packages = metadata().packages;
@@ -29,7 +61,7 @@ fn crates_depend_downwards_only() {
             let uses = package
                 .dependencies
                 .iter()
-                .filter(|dep| dep.kind != cargo_metadata::DependencyKind::Development)
+                .filter(|dep| dep.kind != DependencyKind::Development)
                 .map(|dep| dep.name.clone())
                 .collect();
             (package.name.to_string(), uses)
@@ -106,13 +138,7 @@ fn types_and_folders_stay_small() {
 
 #[test]
 fn public_items_are_used() {
-    let metadata = metadata();
-    let folder = |path: &Path| path.strip_prefix(&metadata.workspace_root).unwrap().to_owned();
-    let crates = metadata.packages.iter().map(|package| {
-        let uses = package.dependencies.iter().filter_map(|dep| Some(folder(dep.path.as_ref()?.as_std_path())));
-        (folder(package.manifest_path.parent().unwrap().as_std_path()), uses.collect())
-    });
-    let found = unused::violations(&tree::sources(&root()).unwrap(), &crates.collect());
+    let found = unused::violations(&tree::sources(&root()).unwrap(), &crates(|_| true));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A job has threads of its own, so that it delays no heartbeat. It ends when its request is dropped.
 
+use dm_dump::reader;
 use dm_model::{Flavor, error::Report};
 use dm_proto::pb::{JobRequest, JobResponse, job_request::Job};
 use dm_runtime::isolated;
@@ -23,7 +24,7 @@ async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, S
     match job.ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))? {
         Job::SummarizeDump(job) => {
             let flavor = Flavor::parse(&job.flavor).ok_or_else(|| Status::invalid_argument("unknown flavor"))?;
-            respond(&Ok(Box::pin(dm_dumpreader::summarize(&config, flavor)).await))
+            respond(&Ok(Box::pin(reader::summarize(&config, flavor)).await))
         }
         Job::CompareIdle(job) => {
             let peers = peers(&task_yaml, &job.peer_source_yamls, &key, &config);

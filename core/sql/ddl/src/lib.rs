@@ -26,6 +26,7 @@
 //! ```
 
 mod capabilities;
+pub mod copy_order;
 mod error;
 mod event_kind;
 pub mod fold;

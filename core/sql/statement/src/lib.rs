@@ -1,5 +1,5 @@
 //! Decides whether an application's statement may be executed, only prepared, or not sent to a server at all, and
-//! writes it with the table names of each server. The crate does no I/O.
+//! writes it with the table names of each server. [`verdict`] compares the answers. The crate does no I/O.
 //!
 //! The text is hostile, so the proof does not rely on the parser and the servers reading it alike:
 //!
@@ -42,6 +42,7 @@ mod reason;
 #[cfg(test)]
 mod tests;
 mod text;
+pub mod verdict;
 
 pub use analysis::{Analysis, PlainRead, Preparable, STACK_BYTES, analyze};
 pub use answer::{Answer, Certainty};

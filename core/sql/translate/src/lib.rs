@@ -40,6 +40,7 @@ mod mapping;
 mod refusal;
 mod rewrite;
 mod servers;
+pub mod shard_column;
 mod source_ddl;
 mod text;
 mod translator;

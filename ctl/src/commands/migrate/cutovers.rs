@@ -1,6 +1,6 @@
 //! What a migration's cutover means for `migrate`: whether the task may be started, and what is shown. Pure.
 
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::{Migration, start::Intent};
 use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},

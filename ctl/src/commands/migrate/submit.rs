@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use dm_config::task::throttle;
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::{
     Migration, Passwords,
     files::{arguments_of, with_login_of, with_read_replica_of},

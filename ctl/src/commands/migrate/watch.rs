@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::start::Start;
 use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, OperateCutoverRequest, QueryStatusListRequest};
 use tokio::time::{sleep, timeout};

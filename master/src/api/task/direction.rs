@@ -2,8 +2,8 @@
 //! replicating each other's writes (ADR 47).
 
 use dm_config::SubtaskConfig;
-use dm_cutover::rollback_plan::{HEADER, reverse_name};
 use dm_cutover_machine::Step;
+use dm_cutover_rules::rollback_plan::{HEADER, reverse_name};
 use dm_model::TaskName;
 use dm_state::{Rejection, State};
 use dm_store::validation::ValidationStore;

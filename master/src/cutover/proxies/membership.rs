@@ -1,8 +1,8 @@
 //! Attaches a proxy to the route of its task.
 
-use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover::Failure;
 use dm_cutover_machine::Options;
-use dm_inventory::Failure;
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::TaskName;
 use dm_proto::proxy::{Hello, Rejected, Welcome};
 use dm_state::{

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use dm_proxy_gate::{Hold, Policy, Side};
-use dm_proxy_login::{Authenticator, ClientTls, ServerTls};
 use dm_proxy_protocol::Programs;
-use dm_proxy_sessions::{Handle, Held, Options, Report, Service};
+use dm_proxy_sessions::{
+    Handle, Held, Options, Report, Service,
+    login::{self, Authenticator, ClientTls, ServerTls},
+};
 use dm_tests::{Server, Version, wait};
 use mysql_async::{
     Conn, OptsBuilder,
@@ -64,7 +66,7 @@ impl Servers {
     pub(super) async fn proxy(&self) -> Result<Proxy> {
         let tls = ServerTls::Required(self.certificates.client()?);
         let [source, target] = [&self.source, &self.target]
-            .map(|server| dm_proxy_login::Server { address: format!("127.0.0.1:{}", server.port()), tls: tls.clone() });
+            .map(|server| login::Server { address: format!("127.0.0.1:{}", server.port()), tls: tls.clone() });
         let authenticator = Authenticator::new(ClientTls::SelfSigned)?;
         authenticator.set_passwords(["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into());
         let listener = TcpListener::bind("127.0.0.1:0").await?;

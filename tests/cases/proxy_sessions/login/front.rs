@@ -1,9 +1,9 @@
-//! The smallest proxy around dm-proxy-login, and servers with TLS.
+//! The smallest proxy around `dm_proxy_sessions::login`, and servers with TLS.
 
 use std::{fs, sync::Arc};
 
 use anyhow::Result;
-use dm_proxy_login::{Authenticator, ClientTls, Error, Identity, ServerTls, Stream};
+use dm_proxy_sessions::login::{self, Authenticator, ClientTls, Error, Identity, ServerTls, Stream};
 use dm_tests::{
     certificates::{Authority, Signed},
     server::{Server, ServerOptions, Version},
@@ -73,7 +73,7 @@ impl Certificates {
 #[derive(Clone)]
 pub(super) struct Front {
     pub(super) authenticator: Authenticator,
-    pub(super) source: dm_proxy_login::Server,
+    pub(super) source: login::Server,
 }
 
 impl Front {
@@ -82,12 +82,12 @@ impl Front {
     }
 
     pub(super) fn at(port: u16, tls: ServerTls) -> Result<Self> {
-        let source = dm_proxy_login::Server { address: format!("127.0.0.1:{port}"), tls };
+        let source = login::Server { address: format!("127.0.0.1:{port}"), tls };
         Ok(Self { authenticator: Authenticator::new(ClientTls::SelfSigned)?, source })
     }
 
-    pub(super) fn side(&self, server: &Server) -> dm_proxy_login::Server {
-        dm_proxy_login::Server { address: format!("127.0.0.1:{}", server.port()), ..self.source.clone() }
+    pub(super) fn side(&self, server: &Server) -> login::Server {
+        login::Server { address: format!("127.0.0.1:{}", server.port()), ..self.source.clone() }
     }
 
     pub(super) async fn stay(&self, opts: OptsBuilder) -> Result<(Conn, Identity)> {
@@ -109,7 +109,7 @@ impl Front {
     /// Serves one client. The task ends with its login.
     pub(super) async fn listen(
         &self,
-        target: Option<dm_proxy_login::Server>,
+        target: Option<login::Server>,
     ) -> Result<(u16, JoinHandle<Result<Identity, Error>>)> {
         let (front, listener) = (self.clone(), TcpListener::bind("127.0.0.1:0").await?);
         let port = listener.local_addr()?.port();

@@ -1,8 +1,8 @@
 //! Clients and servers that leave, stay silent, or send nonsense during a login.
 
 use anyhow::Result;
-use dm_proxy_handshake::{CapabilityFlags, FAST_AUTH, FULL_AUTH, Greeting, Plugin, Response, Secret};
-use dm_proxy_login::{Error, Identity, ServerTls};
+use dm_proxy_protocol::handshake::{CapabilityFlags, FAST_AUTH, FULL_AUTH, Greeting, Plugin, Response, Secret};
+use dm_proxy_sessions::login::{Error, Identity, ServerTls};
 use dm_tests::server::{Server, Version};
 use tokio::{
     io::{self, AsyncReadExt, AsyncWriteExt},

@@ -1,4 +1,4 @@
-//! Writes a dump in Dumpling's format to a folder or bucket. The caller reads the source.
+//! Writes a dump in Dumpling's format to a folder or bucket. The caller reads the source. [`reader`] reads a dump.
 //!
 //! [`files`] has the names and contents of the files. [`directory`] makes sure that only the files of one complete
 //! attempt become visible, whichever workers crash or keep running.
@@ -11,5 +11,6 @@
 pub mod directory;
 mod error;
 pub mod files;
+pub mod reader;
 
 pub use error::Error;

@@ -7,7 +7,7 @@ mod locator;
 
 use std::collections::BTreeMap;
 
-pub use dm_copy_order::chunk_key::can_locate;
+pub use dm_ddl::copy_order::chunk_key::can_locate;
 use dm_ddl::table::{Column, DataType, Table, standard_name};
 use dm_fence::Restart;
 use dm_model::TableName;

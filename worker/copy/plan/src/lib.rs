@@ -34,7 +34,7 @@ pub mod secondary_indexes;
 mod select;
 mod text_protocol;
 
-pub use dm_copy_order::{
+pub use dm_ddl::copy_order::{
     self as order,
     chunk_key::{ChunkKey, Order},
 };

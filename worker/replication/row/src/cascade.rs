@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-pub use dm_copy_order::link::{CascadeAction, Link, Literal};
+pub use dm_ddl::copy_order::link::{CascadeAction, Link, Literal};
 use dm_model::TableName;
 
 pub use self::walk::{CascadeStep, Walk};

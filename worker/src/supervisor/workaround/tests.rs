@@ -15,21 +15,21 @@ use super::*;
 const FOLDERS: [&str; 17] = [
     "core/config/src",
     "core/sql/ddl/src",
-    "core/target/fence/src",
-    "core/target/store/src",
+    "core/meta-schema/fence/src",
+    "core/meta-schema/store/src",
     "core/mysql/src",
     "core/rules/src",
     "core/sql/translate/src",
     "worker/src",
     "worker/subtask/src",
     "worker/source/feed/src",
-    "worker/copy/run/src",
-    "worker/replication/run/src",
+    "worker/copy/src",
+    "worker/syncer/src",
     "worker/source/binlog/src",
     "worker/replication/row/src",
     "worker/copy/plan/src",
     "worker/replication/schema/src",
-    "worker/replication/engine/src",
+    "worker/replication/src",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

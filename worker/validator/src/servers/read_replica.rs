@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dm_model::error::Chain;
-use dm_read_replica::Pair;
+use dm_mysql::read_replica::Pair;
 use tokio::time::Instant;
 
 use super::{Connection, Isolation, Sources};

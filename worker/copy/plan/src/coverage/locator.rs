@@ -7,8 +7,10 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use dm_binlog::Value;
-use dm_copy_order::chunk_key::{Cast, comparisons};
-use dm_ddl::table::Table;
+use dm_ddl::{
+    copy_order::chunk_key::{Cast, comparisons},
+    table::Table,
+};
 use dm_row::{
     change::LiteralRow,
     literal::{Error, LiteralPlan, text::push_hex},

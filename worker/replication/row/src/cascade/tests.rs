@@ -1,4 +1,4 @@
-//! The statements that follow a parent's change. `tests/model` checks their effect for all small histories.
+//! The statements that follow a parent's change. `tests/model-check` checks their effect for all small histories.
 
 use dm_ddl::{SqlMode, table::parse_create};
 

@@ -8,8 +8,12 @@ use std::time::Duration;
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_config::{SubtaskConfig, task::extra_args::SnapshotConsistency};
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry};
-use dm_mysql::{Connector, inspector::Inspector, text::literal};
-use dm_read_replica::{Pair, Prefix, Problem};
+use dm_mysql::{
+    Connector,
+    inspector::Inspector,
+    read_replica::{Pair, Prefix, Problem},
+    text::literal,
+};
 use tracing::info;
 
 use super::{Error, ReadLock, ReadView};

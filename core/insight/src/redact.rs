@@ -1,0 +1,24 @@
+//! Removes secrets and data from messages, logs, status and configuration before they leave the organization (ADR 68).
+//!
+//! Operators see DDL statements, filter expressions and most server messages, all of which can contain data. A support
+//! bundle keeps only names, addresses, binlog positions, measurements and DM's own words.
+//!
+//! ```
+//! let ddl = "ALTER TABLE t ADD CHECK (salary < 90000 OR name = 'Ada')";
+//! assert_eq!(dm_insight::redact::message(ddl), "ALTER TABLE t ADD CHECK (salary < ? OR name = <redacted>");
+//! ```
+
+mod document;
+mod log;
+mod message;
+
+pub use document::{config, status};
+pub use log::log;
+pub use message::message;
+
+/// Replaces what was removed.
+const REDACTED: &str = "<redacted>";
+
+fn pattern(source: &str) -> regex::Regex {
+    regex::Regex::new(source).expect("invariant: the tests compile every pattern")
+}

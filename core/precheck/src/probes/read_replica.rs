@@ -1,0 +1,58 @@
+//! Checks the source's `read-replica`. Unlike other probes, it fails the task if the server does not answer.
+
+use std::time::Duration;
+
+use dm_config::SubtaskConfig;
+use dm_model::{Flavor, error::Chain};
+use dm_mysql::{
+    inspector::Inspector,
+    privileges::PrivilegeNeed,
+    read_replica::{Pair, Problem, Refusal},
+};
+
+use super::Findings;
+use crate::{gather::GatheredSource, verdict::Finding};
+
+/// A replica that lags by more is only a warning, because the copy waits longer.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
+
+pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
+    let mut findings = Vec::new();
+    if let Err(error) = check(subtask, source, &mut findings).await {
+        let fail = |text| Finding::fail(text).with_instruction("Fix the replica, or change or remove `read-replica`.");
+        findings.push(match error.downcast_ref::<Refusal>() {
+            Some(Refusal { problem: problem @ Problem::Behind { .. }, .. }) => {
+                Finding::warn(format!("the read replica lags, and its tables were not checked: {problem}"))
+            }
+            Some(refusal) => fail(refusal.to_string()),
+            None => fail(format!("cannot check the read replica: {}", Chain(&error))),
+        });
+    }
+    Ok(findings)
+}
+
+async fn check(subtask: &SubtaskConfig, source: &GatheredSource, findings: &mut Vec<Finding>) -> dm_mysql::Result<()> {
+    let (from, config, facts) = (&subtask.from, subtask.copy_from(), &source.facts);
+    let (mut primary, mut replica) = (Inspector::connect(from).await?, Inspector::connect(config).await?);
+    let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
+    pair.check().await?;
+    let names = [format!("{}:{}", from.host, from.port), format!("{}:{}", facts.hostname, facts.port)];
+    if facts.flavor == Flavor::MariaDb
+        && let Some(other) =
+            pair.replica.replica_channels().await?.iter().flatten().find(|it| !names.contains(&it.primary))
+    {
+        findings.push(Finding::warn(format!(
+            "the read replica replicates from {}. Make sure that this is {} or a replica of it: MariaDB's GTIDs do not \
+             distinguish servers with the same server_id",
+            other.primary, names[0]
+        )));
+    }
+    // The location of a view is looked up in the binlog, also by a task that does not replicate.
+    if !subtask.mode.has_sync() {
+        let missing = source.grants.missing(PrivilegeNeed::Replication, &[]);
+        findings
+            .extend(missing.iter().map(|it| Finding::fail(format!("lack of privileges: {it}, for `read-replica`"))));
+    }
+    pair.catch_up(CATCH_UP_LIMIT, || ()).await?;
+    pair.check_tables(&Vec::from_iter(source.tables.iter().map(|it| it.name.clone()))).await
+}

@@ -1,0 +1,114 @@
+//! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADR 84).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
+use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
+use dm_model::TableName;
+use dm_mysql::{Connector, Purpose, Result, privileges::PrivilegeNeed, schema};
+
+use crate::{gather::GatheredSource, verdict::Finding};
+
+pub(super) const NAME: &str = "long read views";
+/// Less is copied within a few minutes.
+const LARGE_BYTES: u64 = 1 << 30;
+const COST: &str = "The source's undo log grows until then";
+
+/// A table that the task copies.
+pub(super) struct CopiedTable {
+    name: TableName,
+    /// The source's estimate.
+    pub(super) n_bytes: u64,
+    pub(super) one_view: Option<OneView>,
+}
+
+pub(super) async fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
+    Ok(findings(why_without_rounds(subtask, source), &copied_tables(subtask, source).await?))
+}
+
+pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<CopiedTable>> {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let sizes =
+        BTreeMap::from_iter(schema::tables(&mut conn, None).await?.into_iter().map(|it| (it.name, it.data_bytes)));
+    let _closed = conn.disconnect().await;
+    let keys = match foreign_key_checks(&subtask.target.session) {
+        Some(_) => ForeignKeys::Checked,
+        None if source.facts.logs_cascades => ForeignKeys::Ignored,
+        None => ForeignKeys::Replayed,
+    };
+    let order =
+        CopyOrder::new(source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?))), keys);
+    let copied = |name: &TableName| {
+        Some(CopiedTable { name: name.clone(), n_bytes: *sizes.get(name)?, one_view: order.one_view(name) })
+    };
+    Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
+}
+
+/// Why `task-mode: full` cannot use the binlog. The worker decides that when it starts, and logs its reason.
+fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<&'static str> {
+    let (facts, targets) = (&source.facts, BTreeSet::from_iter(source.tables.iter().map(|it| &it.target)));
+    let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
+    let reasons = [
+        (
+            !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL",
+            "the source has no binlog with full row images",
+        ),
+        (!source.grants.missing(PrivilegeNeed::Replication, &[]).is_empty(), "the account cannot read the binlog"),
+        (has_filters || subtask.dump.row_condition().is_some(), "the task has `where` or filters"),
+        (subtask.enable_relay, "the source has a relay log"),
+        ([subtask.on_refused_row, subtask.on_refused_ddl].contains(&OnRefused::Suspend), "the task may suspend tables"),
+        (subtask.is_sharded() || targets.len() < source.tables.len(), "tables are merged"),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies && !subtask.mode.has_sync()).map(|(_, reason)| reason)
+}
+
+fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Finding> {
+    if let Some(reason) = why_without_rounds {
+        let n_bytes = tables.iter().map(|it| it.n_bytes).fold(0, u64::saturating_add);
+        let text =
+            format!("one read view stays open until all {} GiB are copied, because {reason}. {COST}", n_bytes >> 30);
+        let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, or a `read-replica`.";
+        return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
+    }
+    let finding = |CopiedTable { name, n_bytes, one_view }: &CopiedTable| {
+        let (reason, n_gib) = ((*one_view)?, n_bytes >> 30);
+        let fix = match reason {
+            OneView::NoKey => "Add a primary key",
+            OneView::KeyType => "Give it a primary key of integer, date or VARCHAR columns that are not generated",
+            OneView::Cycle => "Remove the cascade from a key of the cycle, and leave `foreign_key_checks` off",
+            OneView::CascadingKey => "Change that action to RESTRICT",
+        };
+        let text = format!("{name} ({n_gib} GiB) keeps one read view until it is copied, because {reason}. {COST}");
+        Some(Finding::warn(text).with_instruction(format!("{fix}. A `read-replica` spares the primary.")))
+    };
+    tables.iter().filter(|it| it.n_bytes >= LARGE_BYTES).filter_map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_amount_in_one_view_is_reported() {
+        let table = |name, n_mib: u64, one_view| CopiedTable {
+            name: TableName::new("s", name),
+            n_bytes: n_mib << 20,
+            one_view,
+        };
+        let tables = [
+            table("small", 900, Some(OneView::NoKey)),
+            table("keyed", 9_000, None),
+            table("log", 2_048, Some(OneView::NoKey)),
+        ];
+        for (why, n_tables, expected) in [
+            (None, 2, None),
+            (None, 3, Some("`s`.`log` (2 GiB)")),
+            (Some("of a test"), 1, None),
+            (Some("of a test"), 3, Some("all 11 GiB")),
+        ] {
+            let found = findings(why, &tables[..n_tables]);
+            assert_eq!(found.len(), usize::from(expected.is_some()));
+            assert!(expected.is_none_or(|text| format!("{found:?}").contains(text)), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The key by which the copy splits a table, and whether replication can place a row in its ranges.
+
+use crate::table::{Column, DataType, IndexKind, IndexOn, Table};
+
+/// Whether DM can sort key values in the same order as the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// One integer column: chunks can be computed from the server's estimates of ranges.
+    Integer,
+    /// Integers, dates and binary strings: DM can determine which chunk contains a key.
+    Known,
+    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk contains a key.
+    Server,
+}
+
+/// The key by which a table is split into chunks: the primary key, or else the first NOT NULL unique key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChunkKey {
+    /// Indexes into the table definition's columns, in the key's order.
+    pub columns: Vec<usize>,
+    pub order: Order,
+    /// The name of the index, as the server knows it.
+    pub index: String,
+    /// Whether the server finds the next few rows after a key cheaply. It scans the index from its start for a range of
+    /// a leading ENUM or SET column, and sorts the whole range if the index mixes ASC and DESC.
+    pub is_seekable: bool,
+}
+
+impl ChunkKey {
+    /// `None` if the table has no suitable key; it is then read in one scan.
+    pub fn of(table: &Table) -> Option<Self> {
+        table.unique_keys().find_map(|index| {
+            let whole = index.parts.iter().all(|part| part.prefix.is_none());
+            let columns = index.parts.iter().map(|part| match &part.on {
+                IndexOn::Column(name) => table.column(name),
+                IndexOn::Expression(_) => None,
+            });
+            let columns = columns.collect::<Option<Vec<(usize, &Column)>>>().filter(|it| whole && !it.is_empty())?;
+            if columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
+                return None;
+            }
+            let not_null = columns.iter().all(|(_, column)| !column.nullable) || index.kind == IndexKind::Primary;
+            let order = match columns.as_slice() {
+                [(_, column)] if is_integer(&column.data_type) => Order::Integer,
+                columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
+                _ => Order::Server,
+            };
+            let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
+            let is_seekable = !matches!(columns.first()?.1.data_type, DataType::Enum { .. } | DataType::Set { .. })
+                && index.parts.iter().zip(index.parts.iter().skip(1)).all(|(a, b)| a.descending == b.descending);
+            let columns = columns.iter().map(|(at, _)| *at).collect();
+            not_null.then_some(Self { columns, order, index: name, is_seekable })
+        })
+    }
+}
+
+/// MariaDB pads a CHAR with a NO PAD collation in the index, but not in comparisons. So neither `k <= 'a\t'` nor
+/// `k > 'a\t'` finds the row `'a'` (10.11).
+fn has_two_orders(table: &Table, at: usize) -> bool {
+    matches!(table.columns[at].data_type, DataType::Char { .. })
+        && table.column_collation(at).is_some_and(|name| name.contains("nopad"))
+}
+
+fn is_integer(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+}
+
+fn has_known_order(data_type: &DataType) -> bool {
+    is_integer(data_type)
+        || matches!(
+            data_type,
+            DataType::Year
+                | DataType::Date
+                | DataType::DateTime { .. }
+                | DataType::Timestamp { .. }
+                | DataType::Binary { .. }
+                | DataType::VarBinary { .. }
+        )
+}
+
+/// The SQL before and after a value that makes the source compare it like its column.
+pub type Cast = (String, String);
+
+/// Whether the table's rows can be placed in ranges of its chunk key. If not, it must be copied from one read view.
+pub fn can_locate(table: &Table) -> bool {
+    comparisons(table).is_some()
+}
+
+/// The index of each column of the chunk key, with a cast unless DM compares its values itself. `None` if rows cannot
+/// be placed.
+pub fn comparisons(table: &Table) -> Option<Vec<(usize, Option<Cast>)>> {
+    let key = ChunkKey::of(table).filter(|key| !is_ambiguous(table, key))?;
+    key.columns.iter().map(|at| comparison(table, *at)).collect()
+}
+
+/// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a tracked definition may
+/// list them in another order than SHOW CREATE TABLE.
+fn is_ambiguous(table: &Table, key: &ChunkKey) -> bool {
+    let others = || table.indexes.iter().filter(|index| index.name != key.index).cloned().collect();
+    table.index(&key.index).is_some_and(|index| index.kind != IndexKind::Primary)
+        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some()
+}
+
+fn comparison(table: &Table, at: usize) -> Option<(usize, Option<Cast>)> {
+    // A generated value changes with other columns, even in a DDL or a cascade.
+    let column = table.columns.get(at).filter(|column| column.generated.is_none())?;
+    let cast_as = |name: &str| Some(("CAST(".to_owned(), format!(" AS {name})")));
+    let cast = match &column.data_type {
+        known if has_known_order(known) => None,
+        // Their bounds are numbers. The 64th member of a SET is a sign bit in comparisons.
+        DataType::Enum { .. } | DataType::Bit { .. } => None,
+        DataType::Set { members } if members.len() < 64 => None,
+        DataType::Decimal { .. } => Some(Default::default()),
+        DataType::Time { .. } => cast_as("TIME(6)"),
+        DataType::Uuid => cast_as("UUID"),
+        DataType::Inet4 => cast_as("INET4"),
+        DataType::Inet6 => cast_as("INET6"),
+        DataType::Char { .. } | DataType::VarChar { .. } => {
+            let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
+            let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+            if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
+                return None;
+            }
+            // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
+            let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+            Some((format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")))
+        }
+        // FLOAT(M,D) is compared with a tolerance, and TEXT is sorted by a prefix.
+        _ => return None,
+    };
+    Some((at, cast))
+}

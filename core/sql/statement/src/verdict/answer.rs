@@ -1,0 +1,294 @@
+//! Compares the answers of two servers whose rows keep changing.
+//!
+//! An [`Answer`] keeps no values, only one number for each [`Aspect`]. An aspect differs if it is constant on each server,
+//! and not the same. So a row that the target never finds is noticed although the application keeps updating it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+use serde_json::Value;
+
+use crate::{Answer as Promise, Certainty};
+
+/// Servers sort longer strings by a prefix only (`max_sort_length`).
+const MAX_SORTED_BYTES: usize = 200;
+
+/// A column of a result.
+#[derive(Debug, Clone)]
+pub struct Column {
+    /// It may quote values of the statement.
+    pub name: String,
+    pub kind: ColumnKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ColumnKind {
+    /// FLOAT or DOUBLE. Products print them with different precision and exponents.
+    Float {
+        n_digits: usize,
+    },
+    /// Products give computed values different scales.
+    Decimal,
+    Timestamp,
+    /// Anything else.
+    Text,
+}
+
+/// A property of an answer, the most telling first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Aspect {
+    /// The number of the server's error, or 0.
+    Error,
+    ColumnCount,
+    RowCount,
+    /// `FOUND_ROWS()` after SQL_CALC_FOUND_ROWS.
+    FoundRows,
+    /// The values of the column with this index, in any order.
+    Column(usize),
+    Rows,
+    /// The sequence of the values in ORDER BY, which ties do not change.
+    SortKeys,
+    Order,
+}
+
+/// The digest of one result.
+#[derive(Debug, Clone, Default)]
+pub struct Answer {
+    columns: Vec<Column>,
+    /// Only those that the statement determines.
+    aspects: BTreeMap<Aspect, u64>,
+    /// Those that may depend on the server's choice among strings that its collation treats as equal.
+    doubtful: BTreeSet<Aspect>,
+}
+
+/// The answers that both servers have given to one statement.
+#[derive(Debug, Default)]
+pub struct Evidence {
+    columns: Vec<Column>,
+    /// The values seen in the source and in the target, for the aspects that all answers have.
+    seen: BTreeMap<Aspect, [BTreeSet<u64>; 2]>,
+    doubtful: BTreeSet<Aspect>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Comparison {
+    /// In each aspect, the target has given an answer that the source has given, too.
+    Equal,
+    Differs(Difference),
+    Unstable,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    pub aspect: Aspect,
+    /// For an [`Example`](crate::verdict::Example).
+    pub observation: String,
+    pub(crate) is_timestamp: bool,
+    /// Equal servers might differ in this way too, as in the order of `'a'` and `'ä'`.
+    pub(crate) may_be_tie: bool,
+}
+
+/// Values of the text protocol.
+pub type Row = Vec<Option<Vec<u8>>>;
+
+impl Answer {
+    pub fn new(promise: &Promise, columns: Vec<Column>, rows: &[Row]) -> Self {
+        let n_rows = rows.len() as u64;
+        let answer = Self { columns, ..Self::default() }.with(Aspect::Error, 0);
+        let n_columns = answer.columns.len();
+        let mut answer = answer.with(Aspect::ColumnCount, n_columns as u64);
+        let has_all_rows = match promise.certainty {
+            Certainty::Nothing => return answer,
+            Certainty::RowCount => return answer.with(Aspect::RowCount, n_rows),
+            Certainty::RowsBelow(limit) => n_rows < limit,
+            Certainty::Rows | Certainty::Sequence => true,
+        };
+        let values = |idx: usize| rows.iter().map(move |row| row.get(idx)?.as_deref());
+        let kind = |idx: usize| answer.columns.get(idx).map_or(ColumnKind::Text, |it| it.kind);
+        let hashes = |idx: usize, may_tie: bool| {
+            let of_ties = |it| if may_tie { kind(idx).hash_of_ties(it) } else { None };
+            Vec::from_iter(values(idx).map(|it| of_ties(it).unwrap_or_else(|| kind(idx).hash(it))))
+        };
+        let has_unknown_ties = |idx: &usize| values(*idx).any(|it| kind(*idx).hash_of_ties(it).is_none());
+        let sum = |hashes: &[u64]| hashes.iter().fold(0, |sum: u64, it| sum.wrapping_add(*it));
+        let sort_keys = Vec::from_iter(promise.sort_columns.iter().map(|idx| hashes(*idx, true)));
+        let mut aspects = vec![(Aspect::SortKeys, hash(sort_keys))];
+        let mut doubtful =
+            BTreeSet::from_iter(promise.sort_columns.iter().any(has_unknown_ties).then_some(Aspect::SortKeys));
+        if has_all_rows {
+            let columns = Vec::from_iter((0..n_columns).map(|idx| hashes(idx, promise.merges_rows)));
+            aspects.extend((0..).zip(&columns).map(|(idx, it)| (Aspect::Column(idx), sum(it))));
+            let of_row = |row_idx: usize| hash(Vec::from_iter(columns.iter().map(|it| it[row_idx])));
+            let rows = Vec::from_iter((0..rows.len()).map(of_row));
+            aspects.push((Aspect::Rows, sum(&rows)));
+            aspects.extend((promise.certainty == Certainty::Sequence).then(|| (Aspect::Order, hash(rows))));
+            let merged = (0..n_columns).filter(|idx| promise.merges_rows && has_unknown_ties(idx));
+            doubtful.extend(merged.flat_map(|idx| [Aspect::Column(idx), Aspect::Rows, Aspect::Order]));
+        }
+        answer.doubtful = doubtful;
+        answer.aspects.extend(aspects);
+        answer.with(Aspect::RowCount, n_rows)
+    }
+
+    /// Sets an aspect that no row determines.
+    pub fn with(mut self, aspect: Aspect, value: u64) -> Self {
+        self.aspects.insert(aspect, value);
+        self
+    }
+}
+
+impl ColumnKind {
+    /// The same for all values that a collation may treat as equal. `None` if that cannot be determined.
+    fn hash_of_ties(self, value: Option<&[u8]>) -> Option<u64> {
+        let (Self::Text, Some(text)) = (self, value) else { return Some(self.hash(value)) };
+        let is_plain = text.len() <= MAX_SORTED_BYTES && text.iter().all(|it| matches!(it, b' '..=b'~'));
+        is_plain.then(|| self.hash(Some(&text.trim_ascii_end().to_ascii_lowercase())))
+    }
+
+    fn hash(self, value: Option<&[u8]>) -> u64 {
+        let text = || str::from_utf8(value?).ok();
+        let normalized = match self {
+            Self::Float { n_digits } => {
+                let rounded = |it: f64| format!("{it:.*e}", n_digits.saturating_sub(1)).parse::<f64>().ok();
+                // Adding 0 turns -0 into 0.
+                text().and_then(|it| rounded(it.parse().ok()?)).map(|it| (it + 0.0).to_string())
+            }
+            Self::Decimal => {
+                text().filter(|it| it.contains('.')).map(|it| it.trim_end_matches('0').trim_end_matches('.').to_owned())
+            }
+            // MariaDB sends JSON as text.
+            Self::Text => {
+                text().filter(|it| it.starts_with(['{', '['])).and_then(|it| Some(normalized_json(&it.parse().ok()?)))
+            }
+            Self::Timestamp => None,
+        };
+        hash(normalized.as_ref().map(String::as_bytes).or(value))
+    }
+}
+
+impl Evidence {
+    /// Adds one answer of each server.
+    pub fn add(&mut self, source: Answer, target: Answer) {
+        if self.seen.is_empty() {
+            self.seen = source.aspects.keys().map(|aspect| (*aspect, Default::default())).collect();
+        }
+        for (side, answer) in [&source, &target].into_iter().enumerate() {
+            self.seen.retain(|aspect, seen| answer.aspects.get(aspect).map(|it| seen[side].insert(*it)).is_some());
+        }
+        self.doubtful.extend(source.doubtful.union(&target.doubtful));
+        self.columns = source.columns;
+    }
+
+    /// A difference means something only if the target has caught up between the answers.
+    pub fn compare(&self) -> Comparison {
+        // An occasional error leaves no other aspect.
+        let mut comparison = if self.seen.len() > 1 { Comparison::Equal } else { Comparison::Unstable };
+        let mut different = Vec::from_iter(self.seen.iter().filter(|(_, [source, target])| source.is_disjoint(target)));
+        different.sort_by_key(|(aspect, _)| self.doubtful.contains(aspect));
+        for (aspect, [source, target]) in different {
+            match (&Vec::from_iter(source)[..], &Vec::from_iter(target)[..]) {
+                ([source], [target]) => return Comparison::Differs(self.difference(*aspect, **source, **target)),
+                _ => comparison = Comparison::Unstable,
+            }
+        }
+        comparison
+    }
+
+    fn difference(&self, aspect: Aspect, source: u64, target: u64) -> Difference {
+        let counts = |what| format!("{what}: {source} in the source, {target} in the target");
+        let column = if let Aspect::Column(idx) = aspect { self.columns.get(idx) } else { None };
+        let observation = match aspect {
+            Aspect::Error => format!("error {target}"),
+            Aspect::ColumnCount => counts("columns"),
+            Aspect::RowCount => counts("rows"),
+            Aspect::FoundRows => counts("FOUND_ROWS()"),
+            Aspect::Column(_) => format!("the values of `{}` differ", column.map_or("", |it| &it.name)),
+            Aspect::Rows => "the same values form different rows".to_owned(),
+            Aspect::SortKeys | Aspect::Order => "the rows come in a different order".to_owned(),
+        };
+        let is_timestamp = column.is_some_and(|it| it.kind == ColumnKind::Timestamp);
+        Difference { aspect, observation, is_timestamp, may_be_tie: self.doubtful.contains(&aspect) }
+    }
+}
+
+/// MySQL prints `{"b": 1, "aa": 2.0}` where TiDB prints `{"aa": 2, "b": 1}`. The parser has limited the depth.
+fn normalized_json(value: &Value) -> String {
+    match value {
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(normalized_json)).join(",")),
+        Value::Object(members) => {
+            let members =
+                BTreeSet::from_iter(members.iter().map(|(key, it)| format!("{key:?}:{}", normalized_json(it))));
+            format!("{{{}}}", Vec::from_iter(members).join(","))
+        }
+        _ => value.as_f64().filter(|_| value.is_f64()).map_or_else(|| value.to_string(), |it| it.to_string()),
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each answer has rows of a text and a FLOAT, as `a,1 b,2`.
+    fn compare(certainty: Certainty, reads: &[(&str, &str)]) -> String {
+        let sort_columns = Vec::from_iter(matches!(certainty, Certainty::RowsBelow(_)).then_some(0));
+        let promise = Promise { certainty, sort_columns, merges_rows: false };
+        let answer = |rows: &str| {
+            let columns = [("t", ColumnKind::Text), ("f", ColumnKind::Float { n_digits: 6 })];
+            let columns = columns.map(|(name, kind)| Column { name: name.into(), kind }).into();
+            let row = |row: &str| row.split(',').map(|it| (it != "NULL").then(|| it.into())).collect();
+            Answer::new(&promise, columns, &Vec::from_iter(rows.split_whitespace().map(row)))
+        };
+        let mut evidence = Evidence::default();
+        reads.iter().for_each(|(source, target)| evidence.add(answer(source), answer(target)));
+        match evidence.compare() {
+            Comparison::Differs(it) if it.may_be_tie => format!("doubtful: {}", it.observation),
+            Comparison::Differs(it) => it.observation,
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn only_what_the_statement_determines_is_compared() {
+        assert_eq!(compare(Certainty::Nothing, &[("a,1", "")]), "Equal");
+        assert_eq!(compare(Certainty::RowCount, &[("a,1", "b,2")]), "Equal");
+        assert_eq!(compare(Certainty::Rows, &[("a,1.23457 b,1e20", "b,1e+20 a,1.2345679")]), "Equal");
+        assert_eq!(compare(Certainty::Rows, &[(",1", "NULL,1")]), "the values of `t` differ");
+        assert_eq!(compare(Certainty::Rows, &[("a,1 b,2", "a,2 b,1")]), "the same values form different rows");
+        assert_eq!(compare(Certainty::Sequence, &[("a,1 b,2", "b,2 a,1")]), "the rows come in a different order");
+        assert_eq!(compare(Certainty::RowsBelow(1), &[("a,1", "A,2")]), "Equal");
+        assert_eq!(compare(Certainty::RowsBelow(1), &[("a,1", "B,2")]), "the rows come in a different order");
+        assert_eq!(compare(Certainty::RowsBelow(2), &[("a,1", "a,2")]), "the values of `f` differ");
+    }
+
+    #[test]
+    fn an_order_that_only_a_collation_could_judge_is_not_equal() {
+        let of = |target| compare(Certainty::RowsBelow(9), &[("Köln,1 Århus,2", target)]);
+        assert_eq!(of("Köln,1 Århus,2"), "Equal");
+        assert_eq!(of("Århus,2 Köln,1"), "doubtful: the rows come in a different order");
+    }
+
+    #[test]
+    fn json_is_compared_by_value() {
+        let of = |text: &str| ColumnKind::Text.hash(Some(text.as_bytes()));
+        assert_eq!(of(r#"[{"b": 1, "aa": 2.0}]"#), of(r#"[{"aa":2,"b":1}]"#));
+        for (one, other) in [("[1, 2]", "[2, 1]"), ("[1]", r#"["1"]"#), ("[9007199254740993]", "[9007199254740992]")] {
+            assert_ne!(of(one), of(other));
+        }
+    }
+
+    #[test]
+    fn only_what_stays_constant_can_differ() {
+        assert_eq!(compare(Certainty::Rows, &[("a,2", "a,1"), ("a,3", "a,2")]), "Equal");
+        assert_eq!(compare(Certainty::Rows, &[("a,2", "a,1"), ("a,4", "a,3")]), "Unstable");
+        assert_eq!(compare(Certainty::Rows, &[("a,2", "b,1"), ("", "b,1")]), "Unstable");
+        assert_eq!(compare(Certainty::Rows, &[("a,1", ""), ("a,2", "")]), "rows: 1 in the source, 0 in the target");
+    }
+}

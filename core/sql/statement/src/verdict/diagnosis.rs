@@ -1,0 +1,238 @@
+//! Names the cause and the fix of a refusal or a different answer.
+//!
+//! Servers quote values in their messages, so a [`Cause`] derives only from error numbers, table definitions, settings
+//! and the statement's text without values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::{Column, DataType, of_collation, print, standard_name};
+
+use crate::verdict::{
+    Cause, Effect, Outcome, TablePair, Unchecked,
+    answer::{Aspect, Difference},
+    table_pair::ColumnPair,
+};
+
+const COUNT_SEPARATELY: &str = "Remove SQL_CALC_FOUND_ROWS, and count with a separate SELECT COUNT(*); in WordPress, with \
+    the filter `query`. tidb_enable_noop_functions is no fix: it makes the count wrong.";
+
+/// The errors for syntax or functions that a server lacks.
+const UNSUPPORTED: [u16; 6] = [1064, 1105, 1191, 1214, 1235, 8108];
+/// Features that some targets lack: the keyword, the name, and the fix.
+const FEATURES: [(&str, &str, &str); 4] = [
+    ("sql_calc_found_rows", "SQL_CALC_FOUND_ROWS", COUNT_SEPARATELY),
+    (
+        "against",
+        "MATCH … AGAINST",
+        "Add the FULLTEXT index if the target has such; in TiDB, search with LIKE or a search engine.",
+    ),
+    ("returning", "RETURNING", "Use LAST_INSERT_ID() or a separate SELECT. Django does so by itself after a restart."),
+    ("share", "this form of shared lock", "Use FOR UPDATE."),
+];
+
+/// A server's error. The message may quote values.
+#[derive(Clone)]
+pub struct Refusal {
+    pub number: u16,
+    pub message: String,
+}
+
+/// What is known about the target, compared with one source.
+#[derive(Debug, Clone, Default)]
+pub struct Target {
+    /// The global variables that differ, each with the statement that aligns it, if there is one.
+    pub settings: BTreeMap<&'static str, Option<String>>,
+    pub collations: BTreeSet<String>,
+}
+
+/// The circumstances of one statement.
+pub struct Diagnosis<'a> {
+    /// Without values.
+    pub text: &'a str,
+    /// The identifiers and keywords of the statement and its views, in lower case.
+    pub names: &'a BTreeSet<String>,
+    pub tables: Vec<&'a TablePair>,
+    pub target: &'a Target,
+    /// The variables that the application's session sets, so that their global values have no effect.
+    pub own_settings: Vec<&'a str>,
+}
+
+impl Refusal {
+    /// Why the error says nothing about the application's statement, if so.
+    pub fn obstacle(&self) -> Option<Unchecked> {
+        match self.number {
+            1044 | 1142 | 1143 | 1227 | 1290 | 1345 | 1370 | 1792 | 1836 | 8121 => Some(Unchecked::Denied),
+            // Limits on time, memory and prepared statements; TiDB's storage is busy.
+            1028 | 1153 | 1205 | 1213 | 1317 | 1461 | 1969 | 3024 | 8175 | 9001..=9005 => Some(Unchecked::OverLimit),
+            // Concurrent DDL.
+            1412 | 1615 | 8027 | 8028 => Some(Unchecked::Unstable),
+            _ => None,
+        }
+    }
+
+    /// The finding for a session setting of the application that the target refuses.
+    pub fn of_setting(&self, sql: &str) -> Cause {
+        let text = format!("The target refuses the application's `{sql}` (error {})", self.number);
+        Cause::new(Effect::Refused, text, "Configure the application with a value that the target knows.")
+    }
+
+    /// For an [`Example`](crate::verdict::Example).
+    pub fn observation(&self) -> String {
+        format!("error {}: {}", self.number, self.message)
+    }
+}
+
+impl Diagnosis<'_> {
+    /// Judges the target's error. `source` is the source's error for the same statement.
+    pub fn refusal(&self, target: &Refusal, source: Option<&Refusal>) -> Outcome {
+        // DM usually may not prepare writes in the source, which checks that only after the syntax.
+        let source = source.filter(|it| it.obstacle() != Some(Unchecked::Denied) || !self.is_incompatible(target));
+        match (target.obstacle(), source) {
+            (Some(obstacle), _) => obstacle.into(),
+            (None, Some(source)) if source.obstacle().is_none() => Unchecked::RefusedBySource.into(),
+            (None, _) if matches!(target.number, 1049 | 1146) => Unchecked::MissingObject.into(),
+            (None, source) => source
+                .and_then(Refusal::obstacle)
+                .map_or_else(|| Outcome::Found(self.of_error(target.number)), Into::into),
+        }
+    }
+
+    /// Judges a different answer. What equal servers might show too is a finding only if it has a known cause.
+    pub fn difference(&self, difference: &Difference) -> Outcome {
+        match self.likely_cause(difference) {
+            Some(cause) => Outcome::Found(cause),
+            None if difference.may_be_tie => Unchecked::Ties.into(),
+            None => Outcome::Found(Cause::new(
+                Effect::DifferentAnswer,
+                "The target answers differently, for a reason that DM cannot determine",
+                "Run the example on both servers. The cutover's checklist shows whether rows or settings differ.",
+            )),
+        }
+    }
+
+    fn likely_cause(&self, difference: &Difference) -> Option<Cause> {
+        let cause = |text: &str, fix| Cause::new(Effect::DifferentAnswer, text, fix);
+        if difference.aspect == Aspect::FoundRows {
+            return Some(cause("The target ignores SQL_CALC_FOUND_ROWS, so FOUND_ROWS() is wrong", COUNT_SEPARATELY));
+        }
+        if difference.aspect == Aspect::ColumnCount {
+            return Some(cause("The tables have different columns in the target", "Name the columns instead of `*`."));
+        }
+        let time_zone = self.differs("time_zone").then(|| {
+            let fix = "Give the target the source's time_zone, or set it in the application's sessions.";
+            self.aligning("time_zone", cause("The target reads TIMESTAMP values in another time zone", fix))
+        });
+        // Conditions and ORDER BY come last, and are more likely to matter than the select list.
+        let of_word = |word: &str| {
+            let mut columns = self.columns().filter(|it| it.source.name.eq_ignore_ascii_case(word));
+            let of_column = columns.find_map(|it| match it.source.data_type {
+                DataType::Timestamp { .. } => time_zone.clone(),
+                _ => self.of_column(&it),
+            });
+            of_column.or_else(|| time_zone.clone().filter(|_| word.to_lowercase().contains("unix")))
+        };
+        let clause = if difference.aspect >= Aspect::SortKeys { "order" } else { "where" };
+        let mut words =
+            self.words().skip_while(|it| !it.eq_ignore_ascii_case(clause)).chain(self.names.iter().map(String::as_str));
+        time_zone.clone().filter(|_| difference.is_timestamp).or_else(|| words.find_map(of_word))
+    }
+
+    /// False for errors that a statement from before a schema change gets from the source, too.
+    fn is_incompatible(&self, refusal: &Refusal) -> bool {
+        let lacks_columns = || self.tables.iter().any(|it| it.columns().count() < it.source.columns.len());
+        !matches!(refusal.number, 1054 | 1136) || lacks_columns()
+    }
+
+    fn of_error(&self, number: u16) -> Cause {
+        let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {number})"), fix);
+        if let Some((_, name, fix)) =
+            FEATURES.iter().find(|it| UNSUPPORTED.contains(&number) && self.names.contains(it.0))
+        {
+            return cause(&format!("The target refuses {name}"), fix);
+        }
+        match number {
+            1055 | 1140 | 3029 | 3065 | 8123 => {
+                let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. \
+                    If the application sets its own sql_mode, only a general log shows that.";
+                self.aligning(
+                    "sql_mode",
+                    cause("The target refuses columns that are neither grouped nor aggregated", fix),
+                )
+            }
+            1267 | 1270 | 1271 => {
+                let collation = self.tables.iter().find_map(|it| it.target.collation.as_deref());
+                let fix = format!(
+                    "Give the application's connections the collation of the columns{}.",
+                    collation.map(|it| format!(", {it}")).unwrap_or_default()
+                );
+                let cause = cause("The target refuses to compare strings of different collations", &fix);
+                self.aligning("collation_connection", cause)
+            }
+            1292 | 1525 => {
+                let fix = "Use valid values. For zero dates, remove NO_ZERO_DATE and NO_ZERO_IN_DATE from sql_mode.";
+                self.aligning("sql_mode", cause("The target refuses an invalid date or number", fix))
+            }
+            // InnoDB takes the logarithm of the table's estimated row count, which is 0 right after a load.
+            1690 if self.names.contains("against") => Cause {
+                commands: self.tables.iter().map(|it| format!("ANALYZE TABLE {};", it.name)).collect(),
+                ..cause("The target computes an infinite relevance for MATCH … AGAINST", "Update its statistics.")
+            },
+            1054 | 1176 => cause("The target lacks a column or index", "Add it, or remove it from the statements."),
+            1064 => {
+                cause("The target does not know the syntax", "Rewrite the statements; quote names that it reserves.")
+            }
+            // Without a default database, an unknown function gets 1046.
+            1046 | 1305 => cause("The target lacks a function", "Rewrite the statements without it."),
+            _ => cause("The target refuses the statements", "Rewrite them; the example has the target's message."),
+        }
+    }
+
+    fn of_column(&self, column: &ColumnPair) -> Option<Cause> {
+        let cause = |from: &str, to: &str, fix: &str| {
+            Cause::new(
+                Effect::DifferentAnswer,
+                format!("{} is {to} in the target instead of {from}", column.name()),
+                fix,
+            )
+        };
+        let Some((from, to)) = column.collations.filter(|(from, to)| standard_name(from) != standard_name(to)) else {
+            let [from, to] = [column.source, column.target].map(|it| print::data_type(&it.data_type));
+            return (from != to).then(|| cause(&from, &to, "Write values exactly as the target stores them."));
+        };
+        let ignoring_case = (from.ends_with("_ci") && !to.ends_with("_ci")).then_some("utf8mb4_general_ci");
+        let is_possible = |it: &&str| self.target.collations.contains(*it) && of_collation(it) == of_collation(to);
+        let Some(wanted) = [from].into_iter().chain(ignoring_case).find(is_possible) else {
+            return Some(cause(
+                from,
+                to,
+                "Add a COLLATE clause with a collation that compares as the application expects.",
+            ));
+        };
+        // Another collation could merge keys while rows are being replicated, and TiDB refuses it for any index.
+        if column.table.target.indexes.iter().any(|it| column.is_in(it)) {
+            let fix =
+                format!("Add COLLATE {wanted} to the comparison, or give the column that collation after the cutover.");
+            return Some(cause(from, to, &fix));
+        }
+        let changed = print::column(&Column { collation: Some(wanted.to_owned()), ..column.target.clone() });
+        let commands = vec![format!("ALTER TABLE {} MODIFY {changed};", column.table.name)];
+        Some(Cause { commands, ..cause(from, to, "Change the column's collation.") })
+    }
+
+    fn aligning(&self, variable: &str, cause: Cause) -> Cause {
+        let command = self.target.settings.get(variable).filter(|_| self.differs(variable));
+        Cause { commands: Vec::from_iter(command.cloned().flatten()), ..cause }
+    }
+
+    fn differs(&self, variable: &str) -> bool {
+        self.target.settings.contains_key(variable) && !self.own_settings.contains(&variable)
+    }
+
+    fn columns(&self) -> impl Iterator<Item = ColumnPair<'_>> {
+        self.tables.iter().flat_map(|it| it.columns())
+    }
+
+    fn words(&self) -> impl Iterator<Item = &str> {
+        self.text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
+    }
+}

@@ -1,0 +1,120 @@
+//! Why statements were not checked, and how to have them checked.
+
+use crate::Reason;
+
+const USE_LOG: &str = "Record a general log, or a slow log with long_query_time = 0, and pass it with --log.";
+const CREATE: &str = "Wait until the copy has created the tables. The cutover's dry run writes a script that creates \
+    the views and routines.";
+const NOT_SENT: &str = "Not sent to a server";
+const BY_HAND: &str = "Try them in the target yourself.";
+
+/// The reason of a [`Gap`](crate::verdict::Gap). It has no values of the application.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unchecked {
+    EmptyWorkload,
+    NoDigests {
+        source: String,
+    },
+    /// `account` is quoted for SQL.
+    DigestsDenied {
+        source: String,
+        account: String,
+    },
+    PreparedStatements,
+    SilentProxy {
+        name: String,
+    },
+    TooManyKinds,
+    NoValues,
+    NoPlainRead,
+    Unproven(Reason),
+    EvaluatedByTiDb,
+    MissingObject,
+    Denied,
+    RefusedBySource,
+    NotCaughtUp,
+    Merged,
+    Unstable,
+    Ties,
+    OverLimit,
+    OutOfTime,
+}
+
+impl Unchecked {
+    /// The reason and the remedy.
+    pub(crate) fn describe(&self) -> (String, String) {
+        let (reason, remedy): (&str, &str) = match self {
+            Self::EmptyWorkload => (
+                "The workload has no statement on the task's tables",
+                "Use the application and check again, or pass a general or slow log with --log.",
+            ),
+            Self::NoDigests { source } => {
+                (&format!("The performance_schema of source {source} records no statements"), USE_LOG)
+            }
+            Self::DigestsDenied { source, account } => (
+                &format!("DM may not read the performance_schema of source {source}"),
+                &format!(
+                    "Pass a log with --log, or run in the source: \
+                     GRANT SELECT ON performance_schema.events_statements_summary_by_digest TO {account};"
+                ),
+            ),
+            Self::PreparedStatements => {
+                ("performance_schema has no digests of prepared statements; these calls are of all databases", USE_LOG)
+            }
+            Self::SilentProxy { name } => (
+                &format!("dm-proxy {name} has not sent its statements"),
+                "Check again when `dmctl list-member --proxy` shows it as forwarding.",
+            ),
+            Self::TooManyKinds => (
+                "The workload has more kinds of statements than were recorded",
+                "Pass logs of shorter periods with --log, one at a time.",
+            ),
+            Self::NoValues => ("The statements were recorded without values, so no answers were compared", USE_LOG),
+            Self::Unproven(Reason::Truncated) => ("The recorded text is incomplete", USE_LOG),
+            Self::Unproven(Reason::NotInTarget(name)) => (&format!("{name} is not in the target yet"), CREATE),
+            Self::Unproven(Reason::NotInSource(name)) => (
+                &format!("{name} is not among the task's tables"),
+                "If the application still uses it, add it to the task.",
+            ),
+            Self::Unproven(reason @ Reason::View(_)) => (
+                &format!("{NOT_SENT}: {reason}"),
+                "Grant DM's accounts SHOW VIEW, or try the statements in the target yourself.",
+            ),
+            Self::Unproven(Reason::NoDatabase) => (
+                "The default database of these statements is unknown",
+                "Let the application reconnect after the log has started.",
+            ),
+            Self::Unproven(reason) => (&format!("{NOT_SENT}: {reason}"), BY_HAND),
+            Self::NoPlainRead => {
+                ("The target accepts these queries, but DM runs none with locks, variables or parameters", BY_HAND)
+            }
+            Self::EvaluatedByTiDb => {
+                ("TiDB would run the subqueries or defaults of these statements to prepare them", BY_HAND)
+            }
+            Self::MissingObject => ("A table or view of these statements is not in the target yet", CREATE),
+            Self::Denied => (
+                "DM's account may not run or prepare these statements",
+                "Grant it the privilege that the example's error names, or try them in the target yourself.",
+            ),
+            Self::RefusedBySource => (
+                "The source refuses these statements, too",
+                "If the schema has changed, or the application sets its own sql_mode, pass a new log with --log.",
+            ),
+            Self::NotCaughtUp => (
+                "The target accepts these statements, but is not up to date, so no answers were compared",
+                "Check again when the task replicates without lag.",
+            ),
+            Self::Merged => {
+                ("The target accepts these statements, but its tables have the rows of several shards", BY_HAND)
+            }
+            Self::Unstable => ("The answers kept changing while they were compared", "Check again at a quieter time."),
+            Self::Ties => ("The answers differ, but only in strings that the collation may treat as equal", BY_HAND),
+            Self::OverLimit => ("The statements exceed the time or size limit of the check", BY_HAND),
+            Self::OutOfTime => (
+                "The check ran out of time",
+                "Run `dmctl check-statements` with a longer --time-limit, or raise the limits of `dmctl throttle`.",
+            ),
+        };
+        (reason.to_owned(), remedy.to_owned())
+    }
+}

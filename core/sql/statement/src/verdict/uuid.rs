@@ -1,0 +1,49 @@
+//! Predicts lookups of UUIDs that will find nothing. No workload of the source shows them, because Django chooses its
+//! spelling by the server: with dashes for MariaDB 10.7 and later, and without for others (Django 5.0 release notes,
+//! "Migrating existing UUIDField on MariaDB 10.7+").
+//!
+//! The fixes change the application. Rewriting the keys in the target would break replication.
+
+use dm_ddl::table::DataType;
+
+use crate::verdict::{Cause, Effect, TablePair, table_pair::ColumnPair};
+
+const N_SHOWN: usize = 20;
+
+/// The finding for columns of type UUID that are text in the target.
+pub fn type_is_lost(tables: &[&TablePair]) -> Option<Cause> {
+    let columns = names(tables, |it| it.source.data_type == DataType::Uuid && it.target.data_type.has_charset())?;
+    let text = format!("UUID columns are text in the target, where a lookup without dashes finds nothing: {columns}");
+    let fix = fix("with", "True")
+        + ". Before a Django migration adds a UUIDField, but after the cutover, remove that line, and the dashes with \
+           REPLACE() under foreign_key_checks = 0.";
+    Some(Cause::new(Effect::Schema, text, fix))
+}
+
+/// The finding for a target that has the type UUID, while its source has not.
+pub fn type_is_new(tables: &[&TablePair]) -> Option<Cause> {
+    let is_django = tables.iter().any(|it| it.name.table == "django_migrations");
+    let may_be_uuid = |it: &ColumnPair| it.target.data_type == DataType::Char { n_chars: 32 };
+    let columns = names(tables, |it| {
+        may_be_uuid(it) && (is_django || it.table.target.primary_key().is_some_and(|key| it.is_in(key)))
+    })?;
+    let text = format!("Django 5 sends UUIDs with dashes to this MariaDB, and would find none in CHAR(32): {columns}");
+    Some(Cause::new(Effect::Schema, text, fix("without", "False")))
+}
+
+fn fix(with: &str, is_native: &str) -> String {
+    format!(
+        "The application must keep sending UUIDs {with} dashes. For Django, add to settings.py: \
+         `from django.db.backends.mysql.features import DatabaseFeatures; \
+         DatabaseFeatures.has_native_uuid_field = {is_native}`"
+    )
+}
+
+fn names(tables: &[&TablePair], is_affected: impl Fn(&ColumnPair) -> bool) -> Option<String> {
+    let mut names = tables.iter().flat_map(|it| it.columns()).filter(is_affected).map(|it| it.name());
+    let shown = Vec::from_iter(names.by_ref().take(N_SHOWN)).join(", ");
+    match names.count() {
+        0 => (!shown.is_empty()).then_some(shown),
+        n_more => Some(format!("{shown} and {n_more} more")),
+    }
+}

@@ -1,0 +1,115 @@
+//! The items of the checklist that say whether the application can run on the target: Schema, Objects, Accounts,
+//! Settings, Statistics and Proxies. It also creates the views and stored programs that replication does not migrate.
+//!
+//! [`review`] only reads. The rules are in `dm-cutover-rules`; this module asks the servers, and words the findings.
+
+mod accounts;
+mod definitions;
+mod fingerprint;
+mod objects;
+mod problem;
+mod program;
+mod proxies;
+mod schema;
+mod settings;
+mod statistics;
+
+use dm_cutover_machine::{
+    checklist::Item,
+    plan::{Account, Program},
+};
+use dm_cutover_rules::{
+    Dialects,
+    rollback_plan::{reverse_name, reverse_source_id},
+    script::{self, Section},
+};
+use dm_model::shell_word;
+use dm_mysql::ServerFacts;
+
+pub use self::{
+    definitions::check_object,
+    fingerprint::Fingerprint,
+    program::{create, remove},
+    proxies::review_proxies,
+    settings::session_differences,
+    statistics::analyze,
+};
+use self::{objects::Objects, schema::Schema};
+use crate::{Inventory, Migration, Result};
+
+/// The result of [`review`].
+pub struct Review {
+    /// Schema, Objects, Accounts, Settings and Statistics.
+    pub items: Vec<Item>,
+    /// Within each role, in the order of creation.
+    pub programs: Vec<Program>,
+    /// Name and text of those that are not empty: `schema`, `objects`, `accounts`, `object-grants` and
+    /// `restore-source`. They may contain password hashes.
+    pub scripts: Vec<(String, String)>,
+    /// Why the source's triggers and events cannot be moved to the target and restored later. Each forbids a reverse
+    /// task.
+    pub irreversible: Vec<String>,
+    pub fingerprint: Fingerprint,
+}
+
+/// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the target and will unlock.
+///
+/// # Errors
+/// A server does not answer. A missing privilege is a finding.
+pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[Account]) -> Result<Review> {
+    migration.say("the comparison of schemas, objects, accounts and settings");
+    let of_objects = async {
+        // First, so that it notices every change that the review may have missed.
+        let fingerprint = Fingerprint::take(migration, inventory).await?;
+        let objects = Objects::read(migration, inventory).await?;
+        let accounts = accounts::review(migration, &objects, own_locks).await?;
+        Result::Ok((fingerprint, objects, accounts))
+    };
+    let of_tables = async {
+        let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
+        Result::Ok((item, repairs, settings::review(migration, inventory, collations).await?))
+    };
+    let ((fingerprint, objects, (accounts, account_scripts)), (schema, repairs, settings), statistics) = tokio::try_join!(
+        Box::pin(of_objects),
+        Box::pin(of_tables),
+        Box::pin(statistics::review(migration, inventory))
+    )?;
+    let scripts: [(&str, Vec<Section>); 5] = [
+        ("schema", repairs),
+        ("objects", objects.script()),
+        ("accounts", account_scripts.accounts),
+        ("object-grants", objects.before(account_scripts.object_grants)),
+        ("restore-source", objects.restore_script()),
+    ];
+    let scripts = scripts.iter().filter(|(_, sections)| !sections.is_empty());
+    Ok(Review {
+        items: vec![schema, objects.item(), accounts, settings, statistics],
+        programs: objects.programs(),
+        scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
+        irreversible: objects.irreversible,
+        fingerprint,
+    })
+}
+
+/// The shell command that runs scripts in the target, from the folder in which dmctl saves them.
+fn script_command(migration: &Migration, scripts: &[&str]) -> String {
+    let server = &migration.target.servers()[0];
+    let client = format!("mysql --binary-mode -h {} -P {} -u root -p", shell_word(&server.host), server.port);
+    let files: Vec<String> =
+        scripts.iter().map(|it| shell_word(&format!("{}-{it}.sql", migration.task)).to_string()).collect();
+    match files.as_slice() {
+        [file] => format!("{client} < {file}"),
+        files => format!("cat {} | {client}", files.join(" ")),
+    }
+}
+
+/// Whether the task is a reverse task, whose target is the application's former server.
+fn is_way_back(migration: &Migration) -> bool {
+    let id = reverse_source_id(&reverse_name(migration.task.as_str()));
+    migration.sources.iter().all(|source| source.id().as_str() == id)
+}
+
+fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {
+    let [source, target] = [source, target].map(|it| (it.product(), it.version_number.0, it.version_number.1));
+    if source == target { Dialects::Same } else { Dialects::Different }
+}

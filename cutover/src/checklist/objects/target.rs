@@ -1,0 +1,126 @@
+//! Asks the target which of the missing objects the cutover can create there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_cutover_machine::checklist::Finding;
+use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
+use dm_model::TableName;
+use dm_mysql::inspector::Inspector;
+
+use super::{
+    is_passive,
+    privileges::{Needs, User},
+    titles,
+};
+use crate::{
+    Inventory, Migration, Result,
+    checklist::{
+        definitions,
+        problem::{Problem, listed},
+        script_command,
+        settings::set_globally,
+    },
+};
+
+/// The errors for a table or function that does not exist.
+const UNKNOWN_OBJECT: [u16; 3] = [1146, 1305, 1630];
+
+/// Has the target parse each definition, and sorts them for creation. Changes the session's `sql_mode`.
+pub(super) async fn with_refusals(
+    target: &mut Inspector,
+    inventory: &Inventory,
+    mut objects: Vec<Creation>,
+) -> Result<Vec<Creation>> {
+    let names = names(&objects);
+    for creation in objects.iter_mut().filter(|it| it.refusal.is_none()) {
+        let key = inventory.key(&creation.name);
+        let is_table =
+            inventory.tables.contains_key(&key) || inventory.foreign_tables.iter().any(|it| inventory.key(it) == key);
+        creation.refusal = if creation.object.kind == Kind::View && is_table {
+            Some("the target has a table of that name".to_owned())
+        } else if creation.object.kind != Kind::View && target.facts().is_tidb {
+            Some("TiDB has no stored programs".to_owned())
+        } else {
+            let objection = definitions::check_object(target, &creation.name.schema, &creation.definition).await?;
+            // An "unknown object" error is expected if the object depends on another that is yet to be created.
+            let is_early = creation.needs_any(&names);
+            let objection = objection.filter(|(number, _)| !(is_early && UNKNOWN_OBJECT.contains(number)));
+            objection.map(|(number, message)| format!("the target answers with error {number}: {message}"))
+        };
+    }
+    Ok(in_dependency_order(objects))
+}
+
+/// The names of the views and routines.
+pub(super) fn names(objects: &[Creation]) -> BTreeSet<TableName> {
+    objects.iter().filter(|it| is_passive(it)).map(|it| it.name.clone()).collect()
+}
+
+/// Those of the `missing` objects that the cutover can create now, and findings for the others.
+pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
+    let mut target = migration.connect_target().await?;
+    let user = User::read(&mut target).await?;
+    let accounts = definitions::account_names(&mut target).await?;
+    let functions: Vec<&TableName> =
+        missing.iter().filter(|it| it.object.kind == Kind::Function).map(|it| &it.name).collect();
+    let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
+    let [mut orphaned, mut denied, mut untrusted] = [const { Vec::new() }; 3];
+    let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Needs::default());
+    for &creation in missing {
+        if let Some(reason) = &creation.refusal {
+            refused.entry(reason).or_default().push(creation);
+            continue;
+        }
+        let (definer, mut lacking) = (&creation.object.definer, user.to_create(creation));
+        if creation.object.kind == Kind::View {
+            functions.iter().filter(|it| creation.needs(it)).for_each(|it| lacking.extend(user.to_call(it)));
+        }
+        let obstacles = [
+            (&mut orphaned, !definer.is_empty() && accounts.as_deref().is_some_and(|all| !has_definer(all, definer))),
+            (&mut denied, !lacking.is_empty()),
+            (&mut untrusted, user.distrusts_programs && creation.needs_trust()),
+        ];
+        let mut is_withheld = creation.object.kind == Kind::View && creation.needs_any(&withheld);
+        for (objects, _) in obstacles.into_iter().filter(|(_, applies)| *applies) {
+            objects.push(creation);
+            is_withheld = true;
+        }
+        needs.extend(lacking);
+        if is_withheld {
+            withheld.insert(creation.name.clone());
+        } else {
+            creatable.push(creation.clone());
+        }
+    }
+    let mut findings = Vec::new();
+    if !refused.is_empty() {
+        let objects =
+            listed(refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))), "; ");
+        findings.push(Problem::Refused { objects }.blocks([]));
+    }
+    if !orphaned.is_empty() {
+        let definers = listed(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(), ", ");
+        let problem = Problem::MissingDefiner { definers, objects: titles(orphaned) };
+        findings.push(problem.blocks([script_command(migration, &["accounts"])]));
+    }
+    if !denied.is_empty() {
+        findings.push(match target.facts().provider.filter(|_| needs.is_administrative()) {
+            Some(provider) => Problem::Restricted { objects: titles(denied), provider }.blocks([]),
+            None => Problem::Unprivileged { objects: titles(denied) }
+                .blocks_until(&migration.target_address(), needs.statements(&mut target).await?),
+        });
+    }
+    if !untrusted.is_empty() {
+        let command = set_globally(target.facts(), "log_bin_trust_function_creators = ON");
+        findings.push(
+            Problem::Untrusted { objects: titles(untrusted) }.blocks_until(&migration.target_address(), [command]),
+        );
+    }
+    Ok((creatable, findings))
+}
+
+/// A server looks a definer up like a client, so an account for any host will do.
+fn has_definer(accounts: &[(String, String)], definer: &str) -> bool {
+    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
+    accounts.iter().any(|it| it.0 == user && (it.1 == "%" || it.1.eq_ignore_ascii_case(host)))
+}

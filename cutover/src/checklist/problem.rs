@@ -1,0 +1,198 @@
+//! What the checklist can find, each with its code and what to do.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+
+use crate::Address;
+pub(crate) use crate::listed;
+use dm_model::{
+    Provider, SourceId, TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("in the target, {differences}")]
+    Schema { differences: String },
+    #[error("in the target, {differences}")]
+    SchemaBeyondRepair { differences: String },
+    #[error("the target compares and sorts by {to} instead of {from}: {columns}")]
+    OtherCollation { from: String, to: String, columns: String },
+    #[error("in the target, the keys of {tables} are unique only together with `{column}`")]
+    ShardColumn { column: String, tables: String },
+    #[error("cannot compare the definitions of {tables}")]
+    UnparsedTables { tables: String },
+    #[error("the cutover cannot create {objects}")]
+    Refused { objects: String },
+    #[error("the target lacks the DEFINER {definers} of {objects}")]
+    MissingDefiner { definers: String, objects: String },
+    #[error("DM's user in the target may not create {objects}")]
+    Unprivileged { objects: String },
+    #[error("DM's user in the target may not create {objects}, and {provider} restricts administrative privileges")]
+    Restricted { objects: String, provider: Provider },
+    #[error("the target refuses functions that are not declared DETERMINISTIC, NO SQL or READS SQL DATA: {objects}")]
+    Untrusted { objects: String },
+    #[error("source {id} may have {kinds} that DM's user cannot read")]
+    Hidden { id: SourceId, kinds: String },
+    #[error("the target's event scheduler is off, so {events} would not run")]
+    SchedulerOff { events: String },
+    #[error("{events} would start to run in the target, although the source's event scheduler is off")]
+    SchedulerOn { events: String },
+    #[error("the target already runs {objects}, whose changes also arrive from the source")]
+    RunsTwice { objects: String },
+    #[error("the target has another definition of {objects}")]
+    OtherDefinition { objects: String },
+    #[error("cannot create {title}: {reason}")]
+    NotCreated { title: String, reason: String },
+    #[error("source {id} has changed since the checklist was made: {objects}")]
+    Changed { id: SourceId, objects: String },
+    #[error("the target lacks {what}")]
+    MissingAccess { what: String },
+    #[error("TiDB may ignore privileges on columns: {privileges}")]
+    ColumnPrivileges { privileges: String },
+    #[error("in the target, these accounts are locked: {accounts}")]
+    Locked { accounts: String },
+    #[error("in the target, these accounts need their password set: {accounts}")]
+    NeedsPassword { accounts: String },
+    #[error("clients cannot use the authentication plugin that these accounts have in the target: {accounts}")]
+    UnusablePlugin { accounts: String },
+    #[error("in the target, these accounts have another password: {accounts}")]
+    OtherPassword { accounts: String },
+    #[error("cannot read the accounts of {server}: {reason}")]
+    HiddenAccounts { server: String, reason: String },
+    #[error(
+        "cannot determine the application's account, and the target lacks these with global privileges: {accounts}"
+    )]
+    UnknownApplication { accounts: String },
+    #[error("in the target, {difference}")]
+    Setting { difference: String },
+    #[error("in the target, {difference}")]
+    SettingBeyondReach { difference: String },
+    #[error("DM's user in the target may not analyse {tables}")]
+    MayNotAnalyze { tables: String },
+    #[error("cannot analyse {table}: {reason}")]
+    NotAnalyzed { table: TableName, reason: String },
+}
+
+impl Problem {
+    /// A finding that blocks until it is fixed or accepted. `commands` are for a shell.
+    pub(crate) fn blocks(self, commands: impl IntoIterator<Item = String>) -> Finding {
+        Finding::new(Severity::Blocks, &self).with_command(printable(commands).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// The same, if `statements` in `server` are the fix.
+    pub(crate) fn blocks_until(self, server: &Address, statements: impl IntoIterator<Item = String>) -> Finding {
+        self.with_sql(Severity::Blocks, server, statements)
+    }
+
+    pub(crate) fn with_sql(
+        self,
+        severity: Severity,
+        server: &Address,
+        statements: impl IntoIterator<Item = String>,
+    ) -> Finding {
+        self.finding(severity).with_command(server.script(printable(statements)))
+    }
+
+    pub(crate) fn finding(self, severity: Severity) -> Finding {
+        Finding::new(severity, &self)
+    }
+}
+
+/// A name with a line break or a backslash before its quote could end its statement in the `mysql` client.
+fn printable(commands: impl IntoIterator<Item = String>) -> impl Iterator<Item = String> {
+    commands.into_iter().filter(|it| !it.contains(char::is_control) && !it.contains("\\`"))
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Schema { .. } => {
+                (61540, "Alter the target's tables. If they differ on purpose, add `--accept schema`.")
+            }
+            Self::SchemaBeyondRepair { .. } => (
+                61541,
+                "DM has no statement that fixes this. The schema script lists every such table. Adapt the application, and add `--accept schema`.",
+            ),
+            Self::OtherCollation { .. } => (
+                61567,
+                "Accents, trailing spaces and the sort order may count differently. The item Statements names queries whose answers change.",
+            ),
+            Self::ShardColumn { .. } => (
+                61568,
+                "The application must set this column, and use it in joins and conditions: `WHERE id = 1` alone finds a row of each shard.",
+            ),
+            Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
+            Self::Refused { .. } => (
+                61543,
+                "Adapt their definitions from the objects script, and create them yourself; triggers and events only after the cutover.",
+            ),
+            Self::MissingDefiner { .. } => {
+                (61544, "Create these accounts in the target; the accounts script does that.")
+            }
+            Self::Unprivileged { .. } => (61545, "Grant the privileges in the target."),
+            Self::Restricted { .. } => (
+                61546,
+                "Set `log_bin_trust_function_creators` in the provider's console. If that is not enough, add `--accept objects`, and run the objects script without its DEFINER clauses after the cutover.",
+            ),
+            Self::Untrusted { .. } => (61547, "Set `log_bin_trust_function_creators` in the target."),
+            Self::Hidden { .. } => (61548, "Grant the privileges in the source."),
+            Self::SchedulerOff { .. } => (61549, "Start the scheduler in the target, also in its configuration file."),
+            Self::SchedulerOn { .. } => {
+                (61550, "Disable the events in the source. If they should run, add `--accept objects`.")
+            }
+            Self::RunsTwice { .. } => (
+                61551,
+                "Drop the triggers and disable the events in the target; the cutover creates and enables the source's. Then cut over with `--recompare`.",
+            ),
+            Self::OtherDefinition { .. } => (
+                61552,
+                "Drop them in the target, and the cutover creates the source's. To keep them, add `--accept objects`; a disabled event then stays disabled.",
+            ),
+            Self::NotCreated { .. } => (61553, "Remove the cause, and repeat the command."),
+            Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
+            Self::MissingAccess { .. } => (
+                61555,
+                "Review the accounts script and run it in the target. It limits all privileges to the migrated databases.",
+            ),
+            Self::ColumnPrivileges { .. } => {
+                (61566, "Grant them on the whole tables. If your TiDB enforces them, add `--accept accounts`.")
+            }
+            Self::Locked { .. } => (61556, "Unlock them in the target."),
+            Self::NeedsPassword { .. } => (
+                61557,
+                "Set the passwords once the accounts exist. The target cannot use the source's hashes, or the passwords are empty or expired there.",
+            ),
+            Self::UnusablePlugin { .. } => (
+                61558,
+                "Set the passwords with another plugin. Or enable the plugin in the target: TiDB needs TLS for `caching_sha2_password`, and MySQL 8.4 needs `--mysql-native-password=ON`.",
+            ),
+            Self::OtherPassword { .. } => (61559, "Give the application the new passwords when it switches."),
+            Self::HiddenAccounts { .. } => {
+                (61560, "Grant the privilege on that server, or check the accounts yourself.")
+            }
+            Self::UnknownApplication { .. } => (61565, "Name the application's accounts with `--accounts`."),
+            Self::Setting { .. } => (
+                61561,
+                "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, add `--accept settings`.",
+            ),
+            Self::SettingBeyondReach { .. } => (
+                61562,
+                "Change the target's configuration or the application's connection settings. If the application does not depend on the server's setting, add `--accept settings`.",
+            ),
+            Self::MayNotAnalyze { .. } => (61563, "Grant the privileges in the target."),
+            Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or add `--accept statistics`."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// The innermost cause. The error's own text repeats the statement, and with it a definition.
+pub(crate) fn reason(error: &dm_mysql::Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    causes.last().map(ToString::to_string).unwrap_or_default()
+}
+
+/// As in "1 table" and "2 tables".
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

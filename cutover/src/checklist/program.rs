@@ -1,0 +1,48 @@
+//! Creates and removes a view or stored program of the cutover's plan. Both can be repeated.
+
+use dm_cutover_machine::plan::Program;
+use dm_mysql::inspector::Inspector;
+
+use crate::{
+    Result,
+    checklist::{
+        definitions::execute_definition,
+        problem::{Problem, reason},
+    },
+};
+
+/// The errors for a view, routine, trigger or event that exists already.
+const EXISTS: [u16; 4] = [1050, 1304, 1359, 1537];
+/// The errors for a database or event that does not exist.
+const ABSENT: [u16; 2] = [1049, 1539];
+/// The settings of a new [`Inspector`], on which the caller's other statements rely.
+const RESET: &str = "SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00'";
+
+/// Creates or enables the program. An object of its name counts as success. Only the session's default database changes.
+///
+/// # Errors
+/// The server refuses the definition, finds a second statement in it, or does not answer.
+pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
+    let outcome = execute_definition(session, &program.create).await;
+    let number = outcome.as_ref().err().map(dm_mysql::Error::number);
+    if number != Some(None) {
+        session.execute(RESET).await?;
+    }
+    match outcome {
+        Err(error) if !error.number().is_some_and(|number| EXISTS.contains(&number)) => {
+            Err(Problem::NotCreated { title: program.title.clone(), reason: reason(&error) }.into())
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Drops or disables the program, if it exists.
+///
+/// # Errors
+/// The server refuses that, or does not answer.
+pub async fn remove(session: &mut Inspector, program: &Program) -> Result<()> {
+    match session.execute(&program.drop).await {
+        Err(error) if error.number().is_some_and(|number| ABSENT.contains(&number)) => Ok(()),
+        outcome => Ok(outcome?),
+    }
+}

@@ -1,0 +1,212 @@
+//! The item Schema: compares the definitions in the inventory, and words the differences and their repairs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::db::DbConfig;
+use dm_cutover_machine::checklist::{Item, Severity, Topic};
+use dm_cutover_rules::{
+    Dialects,
+    schema::{self, Difference, Shard, ShownTable},
+    script::Section,
+};
+use dm_ddl::{Capabilities, CollationPolicy};
+use dm_model::{TableName, name::quote_identifier};
+use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
+use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
+
+use crate::{
+    Inventory, InventoryTable, Migration, Result, TargetTable,
+    checklist::{
+        dialects, is_way_back,
+        problem::{Problem, counted, listed},
+        script_command,
+    },
+};
+
+/// With more tables to repair, they share one finding, and the fix is the script.
+const MAX_SEPARATE_TABLES: usize = 5;
+/// The errors for a database or table that does not exist.
+const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+
+/// The outcome of the comparison.
+pub(crate) struct Schema {
+    pub(crate) item: Item,
+    /// The script with all repairs, and a comment for each table that has none.
+    pub(crate) repairs: Vec<Section>,
+    /// The collation of each text column: in its source, and in the target.
+    pub(crate) collations: BTreeSet<(String, String)>,
+}
+
+struct Comparison<'a> {
+    migration: &'a Migration,
+    target: Capabilities,
+    /// In the order of the migration's sources.
+    sources: Vec<(Translator, Dialects)>,
+    collations: BTreeSet<(String, String)>,
+    /// The columns whose collation has other rules in the target, by their collation in the source and there.
+    substituted: BTreeMap<(String, String), BTreeSet<String>>,
+}
+
+#[derive(Clone, Copy)]
+enum Translation {
+    Skipped,
+    Computed,
+}
+
+pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Schema> {
+    let mut comparison = Comparison::new(migration).await?;
+    let (mut repairs, mut others, mut unparsed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
+    for table in inventory.tables.values() {
+        let Some(sql) = &table.create_sql else {
+            others.extend((!migration.skips(&table.name)).then(|| format!("{} does not exist", table.name)));
+            continue;
+        };
+        let target = ShownTable::parse(sql, &table.name, &comparison.target, |parent| parent).ok();
+        let Some((found, target)) = target.and_then(|it| Some((comparison.differences(table, &it)?, it))) else {
+            unparsed.push(&table.name);
+            continue;
+        };
+        for parent in target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it))) {
+            children.entry(parent).or_default().insert(&table.name);
+        }
+        let describe =
+            |found: &[Difference]| format!("{} {}", table.name, listed(found.iter().map(|it| &it.text), ", "));
+        let sql = schema::repair(&table.name, &found);
+        let (fixed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
+        repairs.extend(sql.map(|sql| Section { title: describe(&fixed), statements: vec![sql], refusal: None }));
+        others.extend((!left.is_empty()).then(|| describe(&left)));
+        tokio::task::yield_now().await;
+    }
+    // DM writes without foreign key checks, so only the application would notice that a parent was left behind.
+    let mut target = migration.connect_target().await?;
+    for (parent, children) in children {
+        let refusal = target.try_execute(&format!("SELECT 1 FROM {parent} LIMIT 0"), "look for a table").await?;
+        if refusal.is_some_and(|(number, _)| NO_SUCH_TABLE.contains(&number)) {
+            others
+                .push(format!("{parent} does not exist, although foreign keys of {} need it", listed(children, ", ")));
+        }
+    }
+    let mut findings = Vec::new();
+    let separate = |it: &Section| {
+        Problem::Schema { differences: it.title.clone() }
+            .blocks_until(&migration.target_address(), [format!("{};", it.statements.concat())])
+    };
+    findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
+    if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
+        let differences = listed(repairs.iter().map(|it| &it.title), "; ");
+        findings = vec![Problem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
+    }
+    if !others.is_empty() {
+        findings.push(Problem::SchemaBeyondRepair { differences: listed(&others, "; ") }.blocks([]));
+    }
+    repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
+    if !unparsed.is_empty() {
+        findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked));
+    }
+    findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
+        Problem::OtherCollation { from, to, columns: listed(columns, ", ") }.finding(Severity::Warning)
+    }));
+    findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
+        Problem::ShardColumn { column, tables: listed(tables, ", ") }.finding(Severity::Warning)
+    }));
+    let summary =
+        format!("Compared the columns, keys and constraints of {}.", counted(inventory.tables.len(), "table"));
+    Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
+}
+
+/// The target tables that have a route's `shard-column`, by its name.
+fn shard_columns<'a>(migration: &Migration, inventory: &'a Inventory) -> BTreeMap<String, Vec<&'a TableName>> {
+    let column = |it: &InventoryTable| migration.sources.get(it.source_idx)?.rules.router.shard_column(&it.name);
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for table in inventory.tables.values() {
+        if let Some(column) = table.shards.iter().find_map(column) {
+            found.entry(column.name.clone()).or_default().push(&table.name);
+        }
+    }
+    found
+}
+
+impl<'a> Comparison<'a> {
+    async fn new(migration: &'a Migration) -> Result<Self> {
+        let (target_facts, target) = Box::pin(probe(&migration.target)).await?;
+        let mut sources = Vec::new();
+        for source in &migration.sources {
+            let (facts, own) = Box::pin(probe(&source.config.from)).await?;
+            let translator = Translator::new(own, target.clone(), CollationPolicy::Loose)
+                .with_binary_columns(&source.config.binary_columns);
+            sources.push((translator, dialects(&facts, &target_facts)));
+        }
+        Ok(Self { migration, target, sources, collations: BTreeSet::new(), substituted: BTreeMap::new() })
+    }
+
+    /// `None` if a source table cannot be parsed.
+    fn differences(&mut self, table: &TargetTable, target: &ShownTable) -> Option<Vec<Difference>> {
+        let shards = self.shards(table, Translation::Skipped)?;
+        for (column, (from, to)) in shards.iter().flat_map(|it| it.table.collations(target)) {
+            // A column that no longer ignores case is a difference, and blocks.
+            let keeps_case = from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
+            if keeps_case && !has_same_rules(&from, &to) && !is_way_back(self.migration) {
+                let name = format!("{}.{}", table.name, quote_identifier(column));
+                self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
+            }
+            self.collations.insert((from, to));
+        }
+        // Most tables are equal, and a translation costs more than the comparison.
+        if schema::differences(&shards, target).is_empty() {
+            return Some(Vec::new());
+        }
+        let mut found = schema::differences(&self.shards(table, Translation::Computed)?, target);
+        if let Some(expected) = is_way_back(self.migration).then(|| self.of_round_trip(table, target)).flatten() {
+            found.retain(|it| expected.iter().all(|other| other.text != it.text));
+        }
+        Some(found)
+    }
+
+    /// On the way back the target has the original table: how that differs from its own translation.
+    fn of_round_trip(&self, table: &TargetTable, target: &ShownTable) -> Option<Vec<Difference>> {
+        let (back, dialects) = self.sources.first()?;
+        let forward = Translator::new(self.target.clone(), back.servers.source.clone(), CollationPolicy::Loose);
+        let (translated, _) = forward.translate_create(table.create_sql.as_ref()?, &table.name.schema).ok()?;
+        let table = ShownTable::parse(translated.text(), &table.name, &back.servers.source, |parent| parent).ok()?;
+        Some(schema::differences(
+            &[Shard { table, translation: None, dialects: *dialects, extracted: Vec::new() }],
+            target,
+        ))
+    }
+
+    fn shards(&self, table: &TargetTable, translation: Translation) -> Option<Vec<Shard>> {
+        table.shards.iter().map(|it| self.shard(it, translation)).collect()
+    }
+
+    fn shard(&self, table: &InventoryTable, translation: Translation) -> Option<Shard> {
+        let source = self.migration.sources.get(table.source_idx)?;
+        let (translator, dialects) = self.sources.get(table.source_idx)?;
+        let sql = source.rules.ignored_columns.create_sql(&table.name, &table.create_sql).ok()?;
+        let route = |parent: TableName| {
+            source.rules.router.route_table(&parent, source.id().as_str()).map_or(parent, |it| it.table)
+        };
+        let translated = match translation {
+            Translation::Skipped => None,
+            Translation::Computed => {
+                let extended = ShardKeys::of_source(&source.rules.router, &table.name).create_sql(&sql).ok()?;
+                translator.translate_create(&extended, &table.name.schema).ok()
+            }
+        };
+        Some(Shard {
+            table: ShownTable::parse(&sql, &table.name, &translator.servers.source, route).ok()?,
+            translation: translated
+                .and_then(|(it, _)| ShownTable::parse(it.text(), &table.name, &self.target, route).ok()),
+            dialects: *dialects,
+            extracted: table.extracted.iter().map(|(column, _)| column.clone()).collect(),
+        })
+    }
+}
+
+async fn probe(config: &DbConfig) -> dm_mysql::Result<(ServerFacts, Capabilities)> {
+    let mut conn = Connector::new(config, Purpose::Check).connect().await?;
+    let facts = dm_mysql::facts(&mut conn).await?;
+    let found = capabilities::of_target(&mut conn, &facts).await?;
+    let _closed = conn.disconnect().await;
+    Ok((facts, found))
+}

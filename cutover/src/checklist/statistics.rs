@@ -1,0 +1,135 @@
+//! The item Statistics, and ANALYZE TABLE for the target's tables that have changed much since their last analysis.
+//!
+//! If DM may not read the server's statistics, it analyses all tables.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_cutover_machine::checklist::{Item, Topic};
+use dm_model::{Flavor, TableName};
+use dm_mysql::{
+    inspector::{Inspector, Row},
+    text::literal,
+};
+
+use crate::{
+    Inventory, Migration, Result,
+    checklist::{
+        definitions::unless_denied,
+        objects::Needs,
+        problem::{self, Problem, counted, listed},
+    },
+};
+
+/// The share of changed rows at which InnoDB, too, considers its statistics stale.
+const STALE_PERCENT: u64 = 10;
+/// What ANALYZE TABLE needs.
+const PRIVILEGES: [&str; 2] = ["SELECT", "INSERT"];
+
+pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Item> {
+    let mut target = migration.connect_target().await?;
+    let (allowed, denied) = stale_tables(&mut target, inventory).await?;
+    let mut findings = Vec::new();
+    if !denied.is_empty() {
+        let mut needs = Needs::default();
+        denied.iter().for_each(|table| PRIVILEGES.iter().for_each(|it| needs.on_schema(it, &table.schema)));
+        let grants = needs.statements(&mut target).await?;
+        findings.push(
+            Problem::MayNotAnalyze { tables: listed(&denied, ", ") }.blocks_until(&migration.target_address(), grants),
+        );
+    }
+    let summary = match (allowed.len(), denied.len()) {
+        (0, 0) => "The statistics of all tables are current.".to_owned(),
+        (0, n_denied) => format!("The statistics of {} are stale.", counted(n_denied, "table")),
+        (n_allowed, _) => format!("The cutover analyses {} first.", counted(n_allowed, "table")),
+    };
+    Ok(Item::new(Topic::Statistics, summary, findings))
+}
+
+/// Analyses the target's tables whose statistics are stale, as far as DM's user may, within `--timeout`.
+///
+/// # Errors
+/// The target does not answer. Unless the operator has accepted Statistics: a table cannot be analysed in time.
+pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()> {
+    let mut target = migration.connect_target().await?;
+    let deadline = tokio::time::Instant::now() + Duration::from_millis(migration.options.timeout_ms);
+    // In the binlog it would look like the statement of another writer. TiDB has no binlog.
+    let modifier = if target.facts().is_tidb { "" } else { "NO_WRITE_TO_BINLOG " };
+    for table in stale_tables(&mut target, inventory).await?.0 {
+        migration.say(format!("the analysis of {table}"));
+        let sql = format!("ANALYZE {modifier}TABLE {table}");
+        let reason =
+            match tokio::time::timeout_at(deadline, target.query::<(String, String, String, String)>(&sql)).await {
+                Ok(Ok(rows)) => rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3),
+                Ok(Err(error)) => Some(problem::reason(&error)),
+                Err(_) => Some("`--timeout` has passed".to_owned()),
+            };
+        match reason {
+            None => {}
+            Some(_) if migration.options.accepted.contains(&Topic::Statistics) => break,
+            Some(reason) => return Err(Problem::NotAnalyzed { table, reason }.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Those that DM's user may analyse, and the others.
+async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(Vec<TableName>, Vec<TableName>)> {
+    let current = if target.facts().is_tidb {
+        current_in_tidb(target).await?
+    } else {
+        current_in_innodb(target, inventory).await?
+    };
+    let current: BTreeSet<TableName> = current.iter().map(|it| inventory.key(it)).collect();
+    let grants = target.grants().await?;
+    let stale = inventory.tables.iter().filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
+    let is_allowed = |it: &TableName| PRIVILEGES.iter().all(|name| grants.has_on_table(name, &it.schema, &it.table));
+    Ok(stale.map(|(_, table)| table.name.clone()).partition(is_allowed))
+}
+
+/// InnoDB counts inserts and deletes in the estimate that it keeps in memory, and stores it only when it analyses.
+async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Result<Vec<TableName>> {
+    let schemas: BTreeSet<String> =
+        inventory.tables.keys().map(|it| literal(&it.schema)).chain(["''".into()]).collect();
+    let schemas = Vec::from_iter(schemas).join(", ");
+    let sql = format!(
+        "SELECT database_name, table_name, n_rows FROM mysql.innodb_table_stats WHERE database_name IN ({schemas})"
+    );
+    let Some(stored) = unless_denied(target.query::<(String, String, u64)>(&sql).await)? else { return Ok(Vec::new()) };
+    let mut analysed: BTreeMap<TableName, u64> = BTreeMap::new();
+    for (schema, part, n_rows) in stored {
+        let table = part.replace("#P#", "#p#").split("#p#").next().unwrap_or_default().to_owned();
+        let sum = analysed.entry(TableName::new(schema, table)).or_default();
+        *sum = sum.saturating_add(n_rows);
+    }
+    if target.facts().flavor == Flavor::MySql && target.facts().is_at_least(8, 0) {
+        target.execute("SET information_schema_stats_expiry = 0").await?;
+    }
+    let sql = format!(
+        "SELECT table_schema, table_name, table_rows FROM information_schema.tables WHERE table_schema IN ({schemas})"
+    );
+    let is_current = |(schema, table, n_rows): (String, String, Option<u64>)| {
+        let name = TableName::new(schema, table);
+        let n_analysed = *analysed.get(&name)?;
+        is_small_change(n_analysed.abs_diff(n_rows?), n_analysed).then_some(name)
+    };
+    Ok(target.query(&sql).await?.into_iter().filter_map(is_current).collect())
+}
+
+/// TiDB publishes its counts only every few minutes, so a table without rows may just have been loaded.
+async fn current_in_tidb(target: &mut Inspector) -> Result<Vec<TableName>> {
+    let mut is_current: BTreeMap<TableName, bool> = BTreeMap::new();
+    for row in unless_denied(target.query::<Row>("SHOW STATS_META").await)?.unwrap_or_default() {
+        let text = |name: &str| row.get_opt::<String, _>(name).and_then(std::result::Result::ok).unwrap_or_default();
+        let counts = text("Modify_count").parse().ok().zip(text("Row_count").parse().ok());
+        *is_current.entry(TableName::new(text("Db_name"), text("Table_name"))).or_insert(true) &=
+            counts.is_some_and(|(n_changed, n_rows)| n_rows > 0 && is_small_change(n_changed, n_rows));
+    }
+    Ok(is_current.into_iter().filter_map(|(name, is_current)| is_current.then_some(name)).collect())
+}
+
+fn is_small_change(n_changed: u64, n_rows: u64) -> bool {
+    n_changed.saturating_mul(100) <= n_rows.saturating_mul(STALE_PERCENT)
+}

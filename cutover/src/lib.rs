@@ -1,0 +1,28 @@
+//! What a cutover reads and changes in the servers. `dm-cutover-machine` orders the steps, `dm-cutover-rules` computes
+//! the statements and verdicts, and the master calls this crate for each step.
+//!
+//! - [`checklist`] finds out whether the application can run on the target.
+//! - [`write_block`] stops the application's writes to the sources.
+//! - [`proof`] establishes that the target has the sources' rows.
+//! - [`reverse`] plans the way back.
+//!
+//! These four do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and
+//! the [`Failure`] that ends a step.
+
+mod address;
+pub mod checklist;
+mod failure;
+mod inventory;
+mod list;
+mod migration;
+pub mod proof;
+pub mod reverse;
+pub mod write_block;
+
+pub use self::{
+    address::Address,
+    failure::{Failure, Result},
+    inventory::{Inventory, InventoryTable, Sequence, TargetTable},
+    list::listed,
+    migration::{Migration, Source},
+};

@@ -1,0 +1,123 @@
+//! The servers and rules of the task that is cut over, and the operator's options.
+
+use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
+use dm_cutover_machine::Options;
+use dm_cutover_rules::writes;
+use dm_model::{SourceId, TableName, TaskName};
+use dm_mysql::inspector::Inspector;
+use dm_rules::{
+    CaseSensitivity,
+    online_ddl::{OnlineDdl, TableKind},
+    pattern::Wildcard,
+};
+use tokio::sync::watch;
+
+use crate::Address;
+
+/// The reverse task creates this database in the source, which is no write by the application.
+const REVERSE_META_SCHEMA: &str = "dm_meta";
+
+/// The subject of a cutover. It holds no connection.
+pub struct Migration {
+    pub task: TaskName,
+    /// At least one, ordered by ID.
+    pub sources: Vec<Source>,
+    pub target: DbConfig,
+    pub options: Options,
+    progress: watch::Sender<String>,
+}
+
+/// One subtask of a [`Migration`].
+pub struct Source {
+    pub config: SubtaskConfig,
+    pub rules: Rules,
+    online_ddl: Option<OnlineDdl>,
+}
+
+impl Migration {
+    /// `None` if there is no subtask. [`say`](Self::say) writes to `progress`.
+    ///
+    /// # Errors
+    /// The rules of a subtask do not compile.
+    pub fn new(
+        subtasks: Vec<SubtaskConfig>,
+        options: Options,
+        progress: watch::Sender<String>,
+    ) -> Result<Option<Self>, dm_config::Error> {
+        let Some((task, target)) = subtasks.first().map(|it| (it.id.task.clone(), it.target.clone())) else {
+            return Ok(None);
+        };
+        let sources = subtasks.into_iter().map(Source::new).collect::<Result<_, _>>()?;
+        Ok(Some(Self { task, sources, target, options, progress }))
+    }
+
+    /// Reports what the step waits for, as a noun phrase: "the open transaction of connection 7 in source s1". The
+    /// status shows it, and so does the message of a cutover that runs out of time. A step says it before each wait.
+    pub fn say(&self, waiting_for: impl Into<String>) {
+        let text = waiting_for.into();
+        self.progress.send_if_modified(|shown| std::mem::replace(shown, text.clone()) != text);
+    }
+
+    /// Whether `--skip` names this target table. An invalid pattern names none.
+    pub fn skips(&self, table: &TableName) -> bool {
+        let mut patterns = self.options.skipped.iter().map(|it| Wildcard::compile(it, CaseSensitivity::Insensitive));
+        patterns.any(|pattern| pattern.is_ok_and(|it| it.matches(&format!("{}.{}", table.schema, table.table))))
+    }
+
+    pub fn target_address(&self) -> Address {
+        Address::of(&self.target)
+    }
+
+    /// # Errors
+    /// The target cannot be reached.
+    pub async fn connect_target(&self) -> dm_mysql::Result<Inspector> {
+        Box::pin(Inspector::connect(&self.target)).await
+    }
+}
+
+impl Source {
+    fn new(config: SubtaskConfig) -> Result<Self, dm_config::Error> {
+        let patterns = &config.online_ddl;
+        // The patterns were checked when the task file was read.
+        let online_ddl = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
+        Ok(Self { rules: config.rules()?, online_ddl: online_ddl.filter(|_| patterns.enabled), config })
+    }
+
+    pub fn id(&self) -> &SourceId {
+        &self.config.id.source
+    }
+
+    pub fn address(&self) -> Address {
+        Address::of(&self.config.from)
+    }
+
+    /// False for a task that only copies.
+    pub fn is_replicated(&self) -> bool {
+        self.config.mode.has_sync()
+    }
+
+    /// Whether the table belongs to an online schema change.
+    pub fn kind(&self, table: &TableName) -> TableKind {
+        self.online_ddl.as_ref().map_or(TableKind::Real, |patterns| patterns.kind(&table.table))
+    }
+
+    /// # Errors
+    /// The source cannot be reached.
+    pub async fn connect(&self) -> dm_mysql::Result<Inspector> {
+        Box::pin(Inspector::connect(&self.config.from)).await
+    }
+}
+
+impl writes::Scope for Source {
+    fn has_schema(&self, schema: &str) -> bool {
+        schema != REVERSE_META_SCHEMA && self.rules.block_allow.allows_schema(schema)
+    }
+
+    fn has_table(&self, table: &TableName) -> bool {
+        self.rules.block_allow.allows_table(table)
+    }
+
+    fn is_replicated(&self) -> bool {
+        Source::is_replicated(self)
+    }
+}

@@ -1,0 +1,43 @@
+//! Establishes that the target has the sources' rows: the checklist's item Data ([`check`]), and the [`Drain`] in the
+//! outage.
+//!
+//! Each source has a *validator* in its worker, which compares rows and stores its results in the target. In mode `full`
+//! it scans all tables (a *round*), compares every changed row, and reads the target's binlog for other writers. A
+//! cutover makes it *urgent*: it then runs in that mode without a load limit, and reports promptly. This module reads
+//! those results, and no rows. An *idle* subtask is paused or finished; a worker compares it on request.
+
+mod counters;
+mod data;
+mod drain;
+mod goal;
+mod lag;
+mod problem;
+mod results;
+mod spot_check;
+mod urgency;
+mod validator;
+
+use dm_model::{SourceId, SubtaskId};
+use dm_proto::pb;
+
+pub use self::{
+    data::{Data, Effort, check},
+    drain::Drain,
+    lag::wait_until_applied,
+    urgency::{keep_urgent, request_round},
+};
+use crate::{Failure, Result};
+
+/// What the proof needs from the cluster.
+pub trait TaskStatus: Sync {
+    /// The task's `query-status`. It is polled in the outage, so it must be local and cheap.
+    fn status(&self) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
+
+    /// Has a worker complete the unfinished round of an idle subtask, or else a new one.
+    fn compare_idle(&self, id: &SubtaskId) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// The failure of [`TaskStatus::compare_idle`] if the worker reports `reason`.
+pub fn not_compared(source: &SourceId, reason: String) -> Failure {
+    problem::Problem::NotValidated { id: source.clone(), missing: reason }.into()
+}

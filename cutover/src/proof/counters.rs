@@ -1,0 +1,170 @@
+//! Raises AUTO_INCREMENT counters and sequences in the target, so that it gives out no ID that a source has used.
+//!
+//! Replicated rows raise a counter, but IDs that a source has spent on rolled-back or deleted rows do not. Each ALTER
+//! TABLE takes milliseconds, and far longer in TiDB. So counters are raised before the outage, with a margin where they
+//! are moving, and the outage alters only tables that have passed their margin. Repeating any of it does no harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_cutover_rules::counter::{Counter, with_margin};
+use dm_model::{Flavor, TableName};
+use dm_mysql::{inspector::Inspector, text::literal};
+use futures::future::try_join_all;
+
+use crate::{Inventory, Migration, Result, Sequence};
+
+/// Tells the validator, which reads the target's binlog, that the statement is DM's.
+const MARK: &str = "/* dm:cutover */";
+/// A packet of statements stays far below any `max_allowed_packet`.
+const STATEMENTS_PER_PACKET: usize = 500;
+
+pub(crate) struct Counters {
+    tables: Vec<Table>,
+    /// Each with the first value that its source has certainly not given out.
+    sequences: Vec<(Sequence, Option<i128>)>,
+    /// Connections for reading, apart from the proof's so that both can work at once.
+    sources: Vec<Inspector>,
+    target: Inspector,
+}
+
+/// A target table with a counter.
+struct Table {
+    name: TableName,
+    counter: Counter,
+    /// The source tables that have a counter on the same column, each with the index of its source.
+    shards: Vec<(usize, TableName)>,
+    /// The greatest of their counters in the inventory, and when they were last read.
+    first: u64,
+    wanted: u64,
+    /// The target is known to give out no lower ID.
+    floor: u64,
+}
+
+impl Counters {
+    pub(crate) async fn connect(migration: &Migration, inventory: &Inventory) -> Result<Self> {
+        let mut tables = Vec::new();
+        for table in inventory.tables.values() {
+            let Some(counter) = table.create_sql.as_deref().and_then(Counter::parse) else { continue };
+            let (mut shards, mut first) = (Vec::new(), 0);
+            for shard in &table.shards {
+                if let Counter::Increment { column, .. } = &counter
+                    && let Some(next) = Counter::parse(&shard.create_sql).and_then(|it| it.next_of(column))
+                {
+                    shards.push((shard.source_idx, shard.name.clone()));
+                    first = first.max(next);
+                }
+            }
+            tables.push(Table { name: table.name.clone(), counter, shards, first, wanted: first, floor: 0 });
+        }
+        let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
+        let mut target = migration.connect_target().await?;
+        for server in sources.iter_mut().chain([&mut target]) {
+            // Otherwise MySQL 8 answers from a cache that may be a day old. Other servers have neither.
+            if server.facts().flavor == Flavor::MySql && server.facts().is_at_least(8, 0) && !server.facts().is_tidb {
+                server.execute("SET SESSION information_schema_stats_expiry = 0").await?;
+            }
+        }
+        let sequences = inventory.sequences.iter().map(|it| (it.clone(), None)).collect();
+        Ok(Self { tables, sequences, sources, target })
+    }
+
+    /// Reads what the sources have given out by now.
+    pub(crate) async fn read_sources(&mut self) -> Result<()> {
+        let tables = &self.tables;
+        let reads = self.sources.iter_mut().enumerate().map(|(source_idx, server)| {
+            let shards = tables.iter().flat_map(|it| &it.shards).filter(move |(idx, _)| *idx == source_idx);
+            read(server, shards.map(|(_, name)| name).collect())
+        });
+        let found = try_join_all(reads).await?;
+        for table in &mut self.tables {
+            let counters = table.shards.iter().filter_map(|(source_idx, name)| found[*source_idx].get(name));
+            table.wanted = counters.copied().fold(table.wanted, u64::max);
+        }
+        for (source_idx, server) in self.sources.iter_mut().enumerate() {
+            let mut own: Vec<_> = self.sequences.iter_mut().filter(|(it, _)| it.source_idx == source_idx).collect();
+            for part in own.chunks_mut(STATEMENTS_PER_PACKET) {
+                let select = |(idx, it): (usize, &&mut (Sequence, _))| {
+                    format!("SELECT {idx}, next_not_cached_value FROM {}", it.0.name)
+                };
+                let sql = part.iter().enumerate().map(select).collect::<Vec<_>>().join(" UNION ALL ");
+                for (idx, value) in server.query::<(usize, i128)>(&sql).await? {
+                    if let Some((_, known)) = part.get_mut(idx) {
+                        *known = Some(value);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Before the outage, when replication has applied what preceded [`read_sources`](Self::read_sources).
+    pub(crate) async fn raise_in_advance(&mut self, migration: &Migration, session: &mut Inspector) -> Result<()> {
+        for idx in self.due().await? {
+            let table = &mut self.tables[idx];
+            if !table.shards.is_empty() {
+                table.floor = with_margin(table.wanted, table.wanted - table.first);
+                migration.say(format!("the AUTO_INCREMENT counter of {} in the target", table.name));
+                session.execute(&format!("{MARK} {}", table.counter.raise(&table.name, table.floor))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// In the outage, after the last change was applied and the sources were read.
+    pub(crate) async fn finish(&mut self, migration: &Migration, session: &mut Inspector) -> Result<()> {
+        let due: Vec<&Table> = self.due().await?.into_iter().map(|idx| &self.tables[idx]).collect();
+        migration.say(match crate::proof::problem::list(due.iter().map(|it| &it.name)) {
+            Some(names) => format!("the metadata locks to raise counters in the target ({names})"),
+            None => "the sequences in the target".to_owned(),
+        });
+        let of_tables = due.iter().map(|it| format!("{MARK} {}", it.counter.raise(&it.name, it.wanted)));
+        // SETVAL never moves a sequence back.
+        let of_sequences =
+            self.sequences.iter().filter_map(|(it, value)| Some(format!("DO SETVAL({}, {})", it.target, (*value)?)));
+        let statements: Vec<String> = of_tables.chain(of_sequences).collect();
+        for packet in statements.chunks(STATEMENTS_PER_PACKET) {
+            session.execute(&packet.join(";")).await?;
+        }
+        Ok(())
+    }
+
+    /// The indexes of the tables that need an ALTER TABLE.
+    async fn due(&mut self) -> Result<Vec<usize>> {
+        // Each tidb-server has cached a range of IDs, which only the ALTER discards. So TiDB's counter proves nothing,
+        // and without a source's counter it is unknown which IDs were replicated.
+        let is_tidb = self.target.facts().is_tidb;
+        let is_due = |table: &Table| table.wanted > table.floor || (is_tidb && table.shards.is_empty());
+        if !is_tidb {
+            let found = read(&mut self.target, self.tables.iter().filter(|it| is_due(it)).map(|it| &it.name).collect());
+            let found = found.await?;
+            for table in &mut self.tables {
+                table.floor = table.floor.max(found.get(&table.name).copied().unwrap_or_default());
+            }
+        }
+        Ok((0..self.tables.len()).filter(|idx| is_due(&self.tables[*idx])).collect())
+    }
+}
+
+/// The next ID of each of `tables` that exists, in one query.
+async fn read(server: &mut Inspector, tables: Vec<&TableName>) -> Result<BTreeMap<TableName, u64>> {
+    if tables.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let ignores_case = server.facts().lower_case_table_names != 0;
+    let fold = |name: &str| if ignores_case { name.to_lowercase() } else { name.to_owned() };
+    let literals = |part: fn(&TableName) -> &String| {
+        let distinct: BTreeSet<String> = tables.iter().map(|it| literal(part(it))).collect();
+        Vec::from_iter(distinct).join(",")
+    };
+    let sql = format!(
+        "SELECT table_schema, table_name, COALESCE(auto_increment, 1) FROM information_schema.tables \
+         WHERE table_schema IN ({}) AND table_name IN ({})",
+        literals(|it| &it.schema),
+        literals(|it| &it.table)
+    );
+    let rows: Vec<(String, String, u64)> = server.query(&sql).await?;
+    let found: BTreeMap<_, _> =
+        rows.into_iter().map(|(schema, table, next)| ((fold(&schema), fold(&table)), next)).collect();
+    let next = |name: &TableName| Some((name.clone(), *found.get(&(fold(&name.schema), fold(&name.table)))?));
+    Ok(tables.into_iter().filter_map(next).collect())
+}

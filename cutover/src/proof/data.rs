@@ -1,0 +1,193 @@
+//! The checklist's item Data: is the target caught up, validated and current, and has anybody else written to it?
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+use dm_fence::ChunkRow;
+use dm_model::{TableName, shell_word};
+use dm_proto::pb::{ComparedTable, TableResult};
+use dm_runtime::clock;
+use dm_store::fence::{chunk, kept_rows};
+use dm_validation::record::{Status, TargetWatch};
+use jiff::SignedDuration;
+use tokio::time::Instant;
+
+use crate::{
+    Inventory, Migration, Result,
+    proof::{
+        TaskStatus,
+        goal::{Goal, Proof, not_validated},
+        lag,
+        problem::{Problem, list},
+        results::{self, NO_RESULT},
+        spot_check,
+    },
+};
+
+/// How long [`Effort::Stored`] waits for replication. Workers report twice a second.
+const STORED_PATIENCE: Duration = Duration::from_secs(2);
+/// The binlog has changes of such tables apart from their transaction, so DM's own look like anybody's.
+const NON_TRANSACTIONAL: [&str; 3] = ["\n) ENGINE=MyISAM", "\n) ENGINE=Aria", "\n) ENGINE=MEMORY"];
+
+/// How far [`check`] goes for a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// Reads what validation has stored, and waits two seconds at most.
+    Stored,
+    /// Waits until all tables have a current result. [`keep_urgent`](crate::proof::keep_urgent) must run beside it.
+    Compare,
+}
+
+/// The outcome of [`check`].
+#[derive(Debug)]
+pub struct Data {
+    pub item: Item,
+    /// One for each table of the inventory.
+    pub tables: Vec<ComparedTable>,
+}
+
+/// Evaluates the item. If the future is dropped, the comparisons that it has waited for keep their progress.
+///
+/// # Errors
+/// A server does not answer, or no worker can compare an idle subtask.
+pub async fn check(
+    migration: &Migration,
+    inventory: &Inventory,
+    cluster: &impl TaskStatus,
+    effort: Effort,
+) -> Result<Data> {
+    let mut proof = Box::pin(Proof::connect(migration)).await?;
+    let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
+    let tables = results::read(migration, inventory, &mut proof.validators).await?;
+    if findings.is_empty() {
+        // The validator has not listed these tables yet, or has discarded their results a moment ago.
+        let missing = list(tables.iter().filter(|it| it.msg == NO_RESULT).map(|it| &it.table));
+        let severity = if effort == Effort::Stored { Severity::Pending } else { Severity::Fatal };
+        findings.extend(missing.map(|tables| Problem::Incomplete { tables }.to_finding(severity)));
+    }
+    if findings.is_empty() && !migration.options.recompares {
+        let patience = match effort {
+            Effort::Stored => STORED_PATIENCE,
+            Effort::Compare => Duration::from_millis(migration.options.timeout_ms),
+        };
+        let found =
+            spot_check::one_sided(&mut proof, migration, cluster, (inventory, &tables), Instant::now() + patience);
+        let (names, is_confirmed) = Box::pin(found).await?;
+        let severity = if is_confirmed || effort == Effort::Compare { Severity::Fatal } else { Severity::Pending };
+        let emptied = list(names).map(|tables| Problem::Emptied { tables }.to_finding(severity));
+        findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
+    }
+    findings.extend(results::findings(migration, &tables, &proof.validators));
+    let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
+    let unwatched = unwatched(inventory, &statuses);
+    let is_watched = unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
+    findings.extend(unwatched.map(|it| it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))));
+    findings.extend(Box::pin(warnings(migration, inventory)).await?);
+
+    let equal = || tables.iter().filter(|it| it.result() == TableResult::Equal);
+    let n_rows: u64 = equal().map(|it| it.source_rows).sum();
+    let mut summary =
+        format!("{} of {} tables are equal ({n_rows} rows at their last scan)", equal().count(), tables.len());
+    let task = cluster.status().await;
+    if let Some(idle) = list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(|it| it.id())) {
+        summary += &format!("; {idle} is not replicating, so any write to it means a full comparison in the outage");
+    } else if is_watched && equal().next().is_some() {
+        summary += ", and the target's binlog shows no other writer to them since";
+    }
+    Ok(Data { item: Item::new(Topic::Data, summary + ".", findings), tables })
+}
+
+/// What replication and validation have yet to do, after waiting as `effort` allows.
+async fn unfinished(
+    proof: &mut Proof,
+    migration: &Migration,
+    cluster: &impl TaskStatus,
+    effort: Effort,
+) -> Result<Vec<Finding>> {
+    let (goal, severity) = match effort {
+        Effort::Stored => (Goal::Applied(Instant::now() + STORED_PATIENCE), Severity::Pending),
+        Effort::Compare => (Goal::Validated, Severity::Fatal),
+    };
+    let ends = proof.ends().await?;
+    let mut problems = match proof.wait(migration, cluster, &ends, goal).await {
+        Ok(problems) => problems,
+        // The reads that follow fail, too, if a server is the cause.
+        Err(failure) => return Ok(failure.0),
+    };
+    let (task, has_caught_up) = (cluster.status().await, problems.is_empty());
+    for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
+        let is_idle = lag::is_idle(source, &task);
+        if effort == Effort::Compare && has_caught_up && is_idle && validator.missing_scans(is_idle).is_some() {
+            migration.say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
+            cluster.compare_idle(&source.config.id).await?;
+            validator.refresh(migration).await?;
+        }
+        if effort == Effort::Stored || (has_caught_up && is_idle) {
+            let error = || validator.status.error.as_ref().map(|it| it.message.clone());
+            let missing = validator.missing_scans(is_idle).or_else(error);
+            problems.extend(missing.map(|missing| not_validated(source.id(), validator, missing)));
+        }
+    }
+    let finding = |problem: &Problem| {
+        if let Problem::Paused { .. } = problem {
+            let resume = format!("dmctl resume-task {}", shell_word(migration.task.as_str()));
+            return problem.to_finding(Severity::Fatal).with_command(resume);
+        }
+        problem.to_finding(severity)
+    };
+    Ok(problems.iter().map(finding).collect())
+}
+
+/// Why another writer to the target would have gone unnoticed, if there are results that it would have outdated.
+fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<Problem> {
+    let oldest = statuses.iter().filter_map(|it| it.oldest_comparison).min()?;
+    let of_validator = statuses.iter().find_map(|status| match status.target_watch {
+        TargetWatch::NoBinlog => Some("it writes no binlog, or filters it by database".to_owned()),
+        TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
+        TargetWatch::On | TargetWatch::Off => None,
+    });
+    let reason = of_validator.or_else(|| {
+        let is_exempt = |sql: &String| NON_TRANSACTIONAL.iter().any(|engine| sql.contains(engine));
+        let exempt = inventory.tables.values().filter(|it| it.create_sql.as_ref().is_some_and(is_exempt));
+        Some(format!("tables are not transactional ({})", list(exempt.map(|it| &it.name))?))
+    })?;
+    let age = SignedDuration::from_secs(clock::wall().0.saturating_sub(oldest.0).max(0) / 1000);
+    Some(Problem::Unwatched { reason, age })
+}
+
+/// The data that only one side has, although the tables count as equal.
+async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
+    let (mut duplicates, mut kept) = (Vec::new(), BTreeMap::new());
+    // The status names only some tables with duplicates, and none once a finished task has lost its worker.
+    for source in &migration.sources {
+        let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
+        let mut conn = Box::pin(target.connector().connect()).await?;
+        let chunks = chunk::load(&mut conn, &target).await?;
+        for table in kept_rows::load(&mut conn, &source.config).await? {
+            kept.insert(table.clone(), kept_rows::delete_sql(&source.config, &table));
+        }
+        let _closed = conn.disconnect().await;
+        let of_source = ChunkRow::duplicates(&chunks).into_iter();
+        duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in source {}", source.id())));
+    }
+    let problems = [
+        list(duplicates).map(|tables| Problem::Duplicates { tables }),
+        list(&inventory.ignored_columns).map(|columns| Problem::IgnoredColumns { columns }),
+        list(&inventory.foreign_tables).map(|tables| Problem::ForeignTables { tables }),
+        list(&inventory.tool_tables).map(|tables| Problem::ToolTables { tables }),
+    ];
+    // An entry outlives its table. As in validation, it applies to every spelling of the name.
+    let fold = |name: &TableName| name.to_string().to_lowercase();
+    let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
+    kept.retain(|name, _| migrated.contains(&fold(name)));
+    let kept_rows = list(kept.keys()).map(|tables| Problem::KeptRows { tables }.to_finding(Severity::Warning));
+    let kept_rows = kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
+    Ok(problems.iter().flatten().map(|it| it.to_finding(Severity::Warning)).chain(kept_rows).collect())
+}
+
+fn recompare_command(migration: &Migration) -> String {
+    format!("dmctl cutover {} --dry-run --recompare", shell_word(migration.task.as_str()))
+}

@@ -1,0 +1,151 @@
+//! Brings the last changes to the target in the outage, and proves that it then equals the sources.
+//!
+//! Whatever depends on the size of the data, or costs a round trip per table, is done by [`Drain::prepare`] while the
+//! application still writes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_cutover_machine::checklist::{Severity, Topic};
+use dm_model::{Location, SourceId};
+use dm_mysql::inspector::Inspector;
+use dm_validation::record::Status;
+use tokio::time::Instant;
+
+use crate::{
+    Failure, Inventory, Migration, Result,
+    proof::{
+        TaskStatus,
+        counters::Counters,
+        goal::{Goal, Proof, not_validated},
+        lag,
+        problem::Problem,
+        results,
+        validator::{End, has_validated},
+    },
+};
+
+/// The target is close behind if it takes no longer than this to validate what the sources have at one moment.
+const CLOSE_BEHIND: Duration = Duration::from_millis(100);
+/// After so many attempts that came no closer, the outage begins anyway. A single one is often just a burst of writes.
+const MAX_SETBACKS: u32 = 10;
+
+/// The connections and counters that the outage needs.
+pub struct Drain {
+    proof: Proof,
+    counters: Counters,
+}
+
+impl Drain {
+    /// Raises the counters through `target`, and waits until replication and validation are close behind, or stop coming
+    /// closer. Compares all rows of idle subtasks, because nobody has watched their tables in the target.
+    ///
+    /// # Errors
+    /// Tables differ, the wait has made no progress for `--timeout`, or a server fails.
+    pub async fn prepare(
+        migration: &Migration,
+        inventory: &Inventory,
+        cluster: &impl TaskStatus,
+        target: &mut Inspector,
+    ) -> Result<Self> {
+        let (mut proof, task) = (Box::pin(Proof::connect(migration)).await?, cluster.status().await);
+        for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
+            if lag::is_idle(source, &task) && !migration.options.recompares {
+                migration
+                    .say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
+                validator.store.request_round().await?;
+                cluster.compare_idle(&source.config.id).await?;
+            }
+        }
+        let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
+        counters.read_sources().await?;
+        catch_up(&mut proof, migration, cluster).await?;
+        counters.raise_in_advance(migration, target).await?;
+        let (mut shortest, mut n_setbacks) = (Duration::MAX, 0);
+        while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
+            let began = Instant::now();
+            catch_up(&mut proof, migration, cluster).await?;
+            n_setbacks += u32::from(began.elapsed() >= shortest);
+            shortest = shortest.min(began.elapsed());
+        }
+        require_equal(&mut proof, migration, inventory).await?;
+        Ok(Self { proof, counters })
+    }
+
+    /// Waits until everything up to `ends` is applied and validated, and finishes the counters through `target`. `ends`
+    /// has the UUID of each source's server and the end of its binlog after the last write. The wait has no limit.
+    ///
+    /// # Errors
+    /// Tables differ, the task is paused and lacks changes, or a server fails.
+    pub async fn run(
+        &mut self,
+        migration: &Migration,
+        inventory: &Inventory,
+        cluster: &impl TaskStatus,
+        ends: &BTreeMap<SourceId, (String, Location)>,
+        target: &mut Inspector,
+    ) -> Result<()> {
+        let mut ordered = Vec::new();
+        for source in &migration.sources {
+            let unmarked =
+                || Problem::Behind { id: source.id().clone(), missing: "its binlog's end is not known".into() };
+            ordered.push(ends.get(source.id()).ok_or_else(unmarked)?.clone());
+        }
+        let proof = &mut self.proof;
+        let validated = async {
+            require_none(&proof.wait(migration, cluster, &ordered, Goal::Drained).await?)?;
+            complete_idle(proof, migration, cluster, &ordered).await?;
+            require_equal(proof, migration, inventory).await
+        };
+        tokio::try_join!(Box::pin(validated), Box::pin(self.counters.read_sources()))?;
+        self.counters.finish(migration, target).await
+    }
+}
+
+async fn catch_up(proof: &mut Proof, migration: &Migration, cluster: &impl TaskStatus) -> Result<()> {
+    let ends = proof.ends().await?;
+    require_none(&Box::pin(proof.wait(migration, cluster, &ends, Goal::Validated)).await?)
+}
+
+/// Has each subtask compared whose results the wait has not vouched for: it is idle, and its source's binlog has moved
+/// since its last round began.
+async fn complete_idle(
+    proof: &mut Proof,
+    migration: &Migration,
+    cluster: &impl TaskStatus,
+    ends: &[End],
+) -> Result<()> {
+    for ((source, validator), end) in migration.sources.iter().zip(&mut proof.validators).zip(ends) {
+        if validator.missing_scans(true).is_none() && has_validated(&validator.status, end) {
+            continue;
+        }
+        migration.say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
+        validator.store.request_round().await?;
+        cluster.compare_idle(&source.config.id).await?;
+        validator.refresh(migration).await?;
+        if let Some(missing) = validator.missing_scans(true) {
+            return Err(not_validated(source.id(), validator, missing).into());
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a table differs, or cannot be compared and that is not accepted. It reads the records of the tables only if
+/// the statuses show such a one.
+async fn require_equal(proof: &mut Proof, migration: &Migration, inventory: &Inventory) -> Result<()> {
+    let is_accepted = migration.options.accepted.contains(&Topic::Data);
+    let is_clean = |status: &Status| {
+        let tables = status.tables.unwrap_or_default();
+        status.differences.n_open == 0 && tables.n_different == 0 && (tables.n_not_compared == 0 || is_accepted)
+    };
+    if proof.validators.iter().all(|it| is_clean(&it.status)) {
+        return Ok(());
+    }
+    let tables = results::read(migration, inventory, &mut proof.validators).await?;
+    let mut findings = results::findings(migration, &tables, &proof.validators);
+    findings.retain(|it| it.severity == Severity::Fatal || !is_accepted);
+    Failure::unless_empty(findings)
+}
+
+fn require_none(problems: &[Problem]) -> Result<()> {
+    Failure::unless_empty(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
+}

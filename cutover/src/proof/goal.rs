@@ -1,0 +1,156 @@
+//! Waits until replication and validation have reached given ends of the sources' binlogs.
+//!
+//! Nothing here connects after [`Proof::connect`], so that the outage can use it.
+
+use std::time::Duration;
+
+use dm_mysql::inspector::Inspector;
+use dm_validation::record::{ChangeCounts, TargetPosition};
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Migration, Result,
+    proof::{
+        TaskStatus, lag,
+        problem::{Problem, list},
+        urgency::URGENT_FOR,
+        validator::{End, Validator, missing_changes},
+    },
+};
+
+/// The pause between two polls is this fraction of the time waited so far, within these limits.
+const POLLS_PER_WAIT: u32 = 50;
+const MIN_POLL: Duration = Duration::from_millis(3);
+const MAX_POLL: Duration = Duration::from_millis(200);
+
+/// It fails without the privilege PROCESS, and the hint is left out.
+const WRITING_CONNECTIONS: &str =
+    "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_rows_modified > 0";
+
+/// Connections to all servers. The vectors are in the order of the migration's sources.
+pub(crate) struct Proof {
+    pub(crate) validators: Vec<Validator>,
+    pub(crate) sources: Vec<Inspector>,
+    pub(crate) target: Inspector,
+}
+
+/// What a wait demands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// Replication has reached the ends. The wait gives up at this time.
+    Applied(Instant),
+    /// Every table also has a result that holds at the ends. The wait gives up when no scan advances for `--timeout`.
+    Validated,
+    /// The same, but only the caller limits the wait.
+    Drained,
+}
+
+impl Proof {
+    pub(crate) async fn connect(migration: &Migration) -> Result<Self> {
+        let validators = try_join_all(migration.sources.iter().map(Validator::connect)).await?;
+        let sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
+        Ok(Self { validators, sources, target: migration.connect_target().await? })
+    }
+
+    /// Where the sources' binlogs end now. A source without a binlog has the empty location.
+    pub(crate) async fn ends(&mut self) -> Result<Vec<End>> {
+        let ends = self.sources.iter_mut().map(|server| async move {
+            let end = server.binlog_end().await?.unwrap_or_default();
+            Ok((server.facts().server_uuid.clone(), end))
+        });
+        try_join_all(ends).await
+    }
+
+    /// Returns what is still missing when the wait gives up, which it does at once if an operator has to act. The scans
+    /// of idle subtasks are left to the caller.
+    pub(crate) async fn wait(
+        &mut self,
+        migration: &Migration,
+        cluster: &impl TaskStatus,
+        ends: &[End],
+        goal: Goal,
+    ) -> Result<Vec<Problem>> {
+        let target_end = if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
+        let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
+        let (began, mut advanced_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
+        loop {
+            try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration))).await?;
+            let (task, mut problems) = (cluster.status().await, Vec::new());
+            for ((source, validator), end) in migration.sources.iter().zip(&self.validators).zip(ends) {
+                let unvalidated = || {
+                    let missing = validator.missing_scans(false);
+                    let missing = missing.or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
+                    Some(not_validated(source.id(), validator, missing))
+                };
+                let problem = lag::of(source, &end.1, &task, validator.replicated_past(end));
+                let needs_results = !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
+                problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
+            }
+            let n_scanned = self.validators.iter().map(|it| it.status.n_rows_compared).sum();
+            if std::mem::replace(&mut n_rows, n_scanned) != n_scanned {
+                advanced_at = Instant::now();
+            }
+            let is_late = match goal {
+                Goal::Applied(deadline) => Instant::now() >= deadline,
+                Goal::Validated => advanced_at.elapsed() >= patience,
+                Goal::Drained => false,
+            };
+            match problems.first() {
+                Some(_) if is_late && goal == Goal::Validated => {
+                    return Ok(self.name_open_transactions(migration, problems).await);
+                }
+                Some(_) if is_late || problems.iter().any(|it| matches!(it, Problem::Paused { .. })) => {
+                    return Ok(problems);
+                }
+                Some(Problem::Behind { id, missing }) => {
+                    migration.say(format!("replication of source {id} ({missing})"))
+                }
+                Some(Problem::NotValidated { id, missing }) => {
+                    migration.say(format!("validation of source {id} ({missing})"))
+                }
+                Some(_) | None => return Ok(problems),
+            }
+            sleep((began.elapsed() / POLLS_PER_WAIT).clamp(MIN_POLL, MAX_POLL)).await;
+        }
+    }
+
+    /// `None` if the target has no binlog, or DM may not ask for its end.
+    async fn target_end(&mut self) -> Result<Option<TargetPosition>> {
+        if self.target.facts().is_tidb || !self.target.facts().log_bin {
+            return Ok(None);
+        }
+        let end = match self.target.binlog_end().await {
+            Err(error) if error.number() == Some(dm_mysql::error_number::SPECIFIC_ACCESS_DENIED) => None,
+            end => end?,
+        };
+        Ok(end
+            .map(|end| TargetPosition { server_uuid: self.target.facts().server_uuid.clone(), position: end.position }))
+    }
+
+    /// A changed row is not compared while a transaction has changed it again.
+    async fn name_open_transactions(&mut self, migration: &Migration, mut problems: Vec<Problem>) -> Vec<Problem> {
+        for ((source, validator), server) in migration.sources.iter().zip(&self.validators).zip(&mut self.sources) {
+            for problem in &mut problems {
+                if let Problem::NotValidated { id, missing } = problem
+                    && id == source.id()
+                    && validator.status.pending != ChangeCounts::default()
+                    && let Some(open) = server.query::<u64>(WRITING_CONNECTIONS).await.ok().and_then(list)
+                {
+                    missing.push_str(&format!("; these connections have uncommitted changes: {open}"));
+                }
+            }
+        }
+        problems
+    }
+}
+
+/// Adds the validator's own explanation to `missing`.
+pub(crate) fn not_validated(id: &dm_model::SourceId, validator: &Validator, missing: String) -> Problem {
+    let missing = match (&validator.status.error, &validator.status.waiting) {
+        (Some(error), _) => error.message.clone(),
+        (None, Some(waiting)) => format!("{missing}; validation waits for {waiting}"),
+        (None, None) => missing,
+    };
+    Problem::NotValidated { id: id.clone(), missing }
+}

@@ -1,0 +1,135 @@
+//! Determines what the target still lacks of a source, from the task's status and the validator's.
+//!
+//! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
+//! No location applies to a detached table.
+
+use std::time::Duration;
+
+use dm_model::{BinlogPosition, GtidSet, Location};
+use dm_proto::{
+    pb::{self, sub_task_status::Status},
+    state::State,
+};
+use dm_validation::record::Replicated;
+
+use crate::{
+    Source,
+    proof::{TaskStatus, problem::Problem},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
+///
+/// `replicated`: replication's progress according to a validator that has passed `end`. It is newer than `task`, which
+/// workers report only twice a second.
+pub(crate) fn of(
+    source: &Source,
+    end: &Location,
+    task: &pb::QueryStatusListResponse,
+    replicated: Option<&Replicated>,
+) -> Option<Problem> {
+    let id = source.id().clone();
+    let Some(subtask) = subtask(source, task) else {
+        return Some(Problem::Behind { id, missing: format!("its status is not known ({})", task.msg) });
+    };
+    let missing = match &subtask.status {
+        _ if subtask.phase() == State::Finished => return None,
+        Some(Status::Sync(sync)) => unfinished_work(sync).or_else(|| match replicated {
+            Some(Replicated { n_detached: n @ 1.., .. }) => Some(format!("tables are detached ({n})")),
+            Some(replicated) => first_prepared(&replicated.prepared),
+            None => distance(sync, end, end.gtid.as_ref().filter(|_| source.config.enable_gtid))
+                .or_else(|| first_prepared(&sync.prepared_transactions)),
+        })?,
+        Some(Status::Msg(text)) => text.clone(),
+        Some(Status::Dump(_) | Status::Load(_)) => "the full copy is not complete".to_owned(),
+        Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
+    };
+    let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
+    Some(if needs_operator { Problem::Paused { id, missing } } else { Problem::Behind { id, missing } })
+}
+
+/// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does
+/// not replicate all its tables: it is copying, paused or finished, or has detached tables.
+pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl TaskStatus) -> bool {
+    loop {
+        let task = cluster.status().await;
+        let Some(Status::Sync(sync)) = subtask(source, &task).and_then(|it| it.status.as_ref()) else { return false };
+        let is_applied = of(source, end, &task, None).is_none();
+        if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
+            return is_applied;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether the subtask is finished, or paused until somebody resumes it.
+pub(crate) fn is_idle(source: &Source, task: &pb::QueryStatusListResponse) -> bool {
+    subtask(source, task).is_some_and(|it| matches!(it.phase(), State::Finished | State::Paused | State::Error))
+}
+
+fn subtask<'a>(source: &Source, task: &'a pb::QueryStatusListResponse) -> Option<&'a pb::SubTaskStatus> {
+    let id = source.id().as_str();
+    let of_source = task.sources.iter().find(|one| one.source_status.as_ref().is_some_and(|it| it.source == id));
+    of_source?.sub_task_status.first()
+}
+
+fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
+    if let Some(first) = sync.detached_tables.first() {
+        let n_tables = sync.detached_table_count;
+        return Some(format!("tables are detached ({n_tables}), such as {}: {}", first.table, first.reason));
+    }
+    if sync.pending_table_commands > 0 {
+        return Some("a command about a table is not carried out yet".to_owned());
+    }
+    sync.blocking_dd_ls.first().map(|ddl| format!("a DDL is under way: {ddl}"))
+}
+
+fn first_prepared(xids: &[String]) -> Option<String> {
+    xids.first().map(|xid| format!("XA transaction {xid} is prepared, but not committed"))
+}
+
+/// `gtids`: the set at `end`, if the subtask replicates by GTID.
+fn distance(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Option<String> {
+    let position = BinlogPosition::parse(&sync.syncer_binlog).unwrap_or_default();
+    let has_reached_by_gtid = |set: &GtidSet| {
+        GtidSet::parse(set.flavor(), &sync.syncer_binlog_gtid)
+            .is_ok_and(|has| Location::new(position.clone(), Some(has)).has_reached(end))
+    };
+    let mut text = match gtids.filter(|set| !set.is_empty()) {
+        Some(set) if has_reached_by_gtid(set) => return None,
+        Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
+        None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has.has_reached(&end.position)) => {
+            return None;
+        }
+        None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
+    };
+    if sync.remaining_seconds > 0 {
+        text.push_str(&format!("; {} bytes are left, about {} s", sync.remaining_bytes, sync.remaining_seconds));
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::Flavor;
+
+    use super::*;
+
+    #[test]
+    fn an_old_report_that_says_synced_is_not_believed() {
+        let sync = pb::SyncStatus {
+            synced: true,
+            syncer_binlog: "(bin.000002, 500)".into(),
+            syncer_binlog_gtid: "0-1-7".into(),
+            ..pb::SyncStatus::default()
+        };
+        for (offset, gtids, has_all) in
+            [(500, "", true), (501, "", false), (900, "0-1-7", true), (4, "0-1-8", false), (900, "0-2-3", false)]
+        {
+            let end =
+                Location::new(BinlogPosition::new("bin.000002", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok());
+            assert_eq!(distance(&sync, &end, end.gtid.as_ref()).is_none(), has_all, "{end}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Turns the validators' records of source tables into a result for each target table, and those into findings.
+
+use std::collections::BTreeMap;
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_model::shell_word;
+use dm_proto::pb::{ComparedTable, TableResult};
+use dm_validation::record::{DifferenceState, TableState};
+
+use crate::{
+    Inventory, Migration, Result,
+    proof::{
+        problem::{Problem, list},
+        validator::Validator,
+    },
+};
+
+/// The message of a table that waiting will give a result.
+pub(crate) const NO_RESULT: &str = "validation has no current result yet";
+
+/// The result of each target table, which is the worst of its shards', in the order of the inventory.
+pub(crate) async fn read(
+    migration: &Migration,
+    inventory: &Inventory,
+    validators: &mut [Validator],
+) -> Result<Vec<ComparedTable>> {
+    let mut records = BTreeMap::new();
+    for (source_idx, Validator { store, .. }) in validators.iter_mut().enumerate() {
+        let tables = store.tables().await?;
+        let open = store.tables_with(&DifferenceState::OPEN).await?;
+        let ignored = store.tables_with(&[DifferenceState::Ignored]).await?;
+        for mut table in tables {
+            if open.contains(&table.source) {
+                let task = shell_word(migration.task.as_str());
+                table.state = TableState::Different(format!("see `dmctl validation show-error {task}`"));
+            }
+            if ignored.contains(&table.source) {
+                table.notes.push("except for differences that were ignored".to_owned());
+            }
+            records.insert((source_idx, table.source.clone()), table);
+        }
+    }
+    let results = inventory.tables.values().map(|table| {
+        let mut compared = ComparedTable { table: table.name.to_string(), ..ComparedTable::default() };
+        compared.set_result(TableResult::Equal);
+        for shard in &table.shards {
+            let record = records.get(&(shard.source_idx, shard.name.clone()));
+            compared.source_tables.push(format!("{}: {}", migration.sources[shard.source_idx].id(), shard.name));
+            compared.source_rows += record.map_or(0, |it| it.n_rows);
+            compared.notes.extend(record.into_iter().flat_map(|it| it.notes.clone()));
+            let (result, reason) = match record.filter(|it| !it.is_outdated()).map(|it| &it.state) {
+                _ if migration.skips(&table.name) => (TableResult::NotCompared, "left out by --skip"),
+                Some(TableState::Compared) => continue,
+                Some(TableState::Different(reason)) => (TableResult::Different, reason.as_str()),
+                Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, reason.as_str()),
+                Some(TableState::Pending) | None => (TableResult::NotCompared, NO_RESULT),
+            };
+            // `--accept data` must not pass a shard without a result because another one cannot be compared.
+            if result == TableResult::Different
+                || (compared.result() != TableResult::Different && compared.msg != NO_RESULT)
+            {
+                compared.set_result(result);
+                reason.clone_into(&mut compared.msg);
+            }
+        }
+        compared.notes.sort();
+        compared.notes.dedup();
+        compared
+    });
+    Ok(results.collect())
+}
+
+/// About the tables that differ or cannot be compared. Those with [`NO_RESULT`] are left to the caller.
+pub(crate) fn findings(migration: &Migration, tables: &[ComparedTable], validators: &[Validator]) -> Vec<Finding> {
+    let having = |result| tables.iter().filter(move |it| it.result() == result && it.msg != NO_RESULT);
+    let is_cut_over = validators.iter().any(|it| it.is_cut_over);
+    let different = list(having(TableResult::Different).map(|it| &it.table)).map(|tables| {
+        let finding = Problem::Different { tables, is_cut_over }.to_finding(Severity::Fatal);
+        let repair = format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
+        if is_cut_over { finding } else { finding.with_command(repair) }
+    });
+    let incomplete = list(having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg)));
+    let incomplete = incomplete.map(|tables| Problem::Incomplete { tables }.to_finding(Severity::Blocks));
+    let no_tables = tables.is_empty().then(|| Problem::NoTables.to_finding(Severity::Fatal));
+    [no_tables, different, incomplete].into_iter().flatten().collect()
+}

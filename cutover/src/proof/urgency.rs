@@ -1,0 +1,38 @@
+//! What a cutover asks of the validators, through their settings in the target.
+
+use std::{convert::Infallible, time::Duration};
+
+use dm_model::error::Chain;
+use dm_store::validation::{Setting, ValidationStore};
+use tokio::time::sleep;
+
+use crate::{Migration, Result};
+
+/// How long validators stay urgent after the cutover has ended, and how often that is renewed.
+pub(crate) const URGENT_FOR: Duration = Duration::from_secs(10);
+const RENEWAL: Duration = Duration::from_secs(2);
+
+/// Keeps the validators in mode `full` without a budget, until some seconds after the future is dropped.
+pub async fn keep_urgent(migration: &Migration) -> Infallible {
+    loop {
+        for source in &migration.sources {
+            let renewal =
+                async { ValidationStore::connect(&source.config).await?.set(Setting::UrgentFor(URGENT_FOR)).await };
+            if let Err(error) = Box::pin(renewal).await {
+                tracing::warn!(error = %Chain(&error), "cannot lift the validation budget");
+            }
+        }
+        sleep(RENEWAL).await;
+    }
+}
+
+/// Discards the results of all tables, so that every row is compared again.
+///
+/// # Errors
+/// The target does not answer.
+pub async fn request_round(migration: &Migration) -> Result<()> {
+    for source in &migration.sources {
+        Box::pin(ValidationStore::connect(&source.config)).await?.request_round().await?;
+    }
+    Ok(())
+}

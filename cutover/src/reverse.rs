@@ -1,0 +1,17 @@
+//! The way back from a cutover: plans the *reverse task*, which replicates from the target to the former source, and
+//! says what going back without it would lose (ADR 47).
+//!
+//! The reverse task starts at the target's binlog position of the commit point, after the last write of the task. So no
+//! change returns to its origin. This module only reads; the master starts the task.
+
+mod advice;
+mod files;
+mod plan;
+mod problem;
+mod readiness;
+
+pub use self::{
+    advice::{Loss, advice_without_task, possible_loss, target_position},
+    files::task_file,
+    plan::{WayBack, check_late_start, plan},
+};

@@ -1,0 +1,120 @@
+//! How the application can go back without a working reverse task, and what that would lose.
+
+use std::time::Duration;
+
+use dm_config::SubtaskConfig;
+use dm_cutover_machine::CommitPoint;
+use dm_model::{Location, shell_word};
+use dm_mysql::{error_number::SPECIFIC_ACCESS_DENIED, inspector::Inspector};
+use dm_proto::pb;
+use tokio::time::timeout;
+
+use crate::{Migration, Result};
+
+/// A target that does not answer for so long counts as dead.
+const ANSWER_LIMIT: Duration = Duration::from_secs(4);
+
+/// The result of [`possible_loss`].
+#[derive(Debug, Clone)]
+pub struct Loss {
+    /// Complete sentences.
+    pub text: String,
+    pub is_target_alive: bool,
+}
+
+/// The end of the target's binlog, if it has one that DM may read, and TiDB's timestamp.
+///
+/// # Errors
+/// The target does not answer.
+pub async fn target_position(target: &mut Inspector) -> Result<(Option<Location>, Option<u64>)> {
+    if target.facts().is_tidb {
+        return Ok((None, target.tidb_timestamp().await?.map(|(timestamp, _)| timestamp)));
+    }
+    match target.binlog_end().await {
+        // Only the way back needs the position, and its item reports the missing privilege.
+        Err(error) if error.number() == Some(SPECIFIC_ACCESS_DENIED) => Ok((None, None)),
+        end => Ok((end?, None)),
+    }
+}
+
+/// How to go back from a cutover that has no reverse task, in sentences.
+pub fn advice_without_task(migration: &Migration, point: &CommitPoint) -> String {
+    let later = match (point.target_timestamp, &point.target) {
+        (Some(timestamp), _) => {
+            let command = |source: &crate::Source| {
+                let (host, port) = (&source.config.from.host, source.config.from.port);
+                let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
+                format!("`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`")
+            };
+            format!(
+                "To keep them, create a TiCDC changefeed within `tidb_gc_life_time` (by default 10 minutes): {}. Its \
+                 filter must list only the migrated tables. It does not undo the task's routes.",
+                migration.sources.iter().map(command).collect::<Vec<_>>().join(", ")
+            )
+        }
+        (None, Some(position)) => format!("They are in the target's binlog from {position} on."),
+        (None, None) => "The target has no binlog that DM may read, so only a new full copy keeps them.".to_owned(),
+    };
+    let task = shell_word(migration.task.as_str());
+    format!("`dmctl cutover {task} --fall-back` opens the source again, without the writes to the target. {later}")
+}
+
+/// What the source would lack if the application went back now, without a cutover. `reverse` is the reverse subtask
+/// with its status, if it exists. Returns within a few seconds.
+pub async fn possible_loss(
+    migration: &Migration,
+    point: &CommitPoint,
+    reverse: Option<(&SubtaskConfig, &pb::SubTaskStatus)>,
+) -> Loss {
+    let end = timeout(ANSWER_LIMIT, async {
+        match migration.connect_target().await {
+            Ok(mut target) => Some(target_position(&mut target).await.ok().and_then(|(end, _)| end)),
+            // A server that refuses DM may well serve the application.
+            Err(error) => error.number().map(|_| None),
+        }
+    });
+    let (is_target_alive, end) = end.await.ok().flatten().map_or((false, None), |end| (true, end));
+    let source = match reverse {
+        Some((config, status)) => of_reverse_task(config.id.task.as_str(), status),
+        None => without_task(point),
+    };
+    let target = match end {
+        Some(end) => format!("The target is running, and its binlog ends at {}.", end.position),
+        None if is_target_alive => "The target is running.".to_owned(),
+        None => "The target does not answer, so its last writes cannot be determined.".to_owned(),
+    };
+    Loss { text: format!("{source} {target}"), is_target_alive }
+}
+
+fn without_task(point: &CommitPoint) -> String {
+    match &point.target {
+        Some(start) => format!(
+            "No reverse task runs, so every write to the target since the cutover is lost: its binlog from {} on.",
+            start.position
+        ),
+        None => "No reverse task runs, so every write to the target since the cutover is lost.".to_owned(),
+    }
+}
+
+fn of_reverse_task(name: &str, status: &pb::SubTaskStatus) -> String {
+    let sync = match &status.status {
+        Some(pb::sub_task_status::Status::Sync(sync)) if !sync.syncer_binlog.is_empty() => sync,
+        _ => {
+            return format!(
+                "Task {name} has reported no position, so any write to the target since the cutover may be lost."
+            );
+        }
+    };
+    let mut text = format!("Task {name} has applied the target's binlog up to {}", sync.syncer_binlog);
+    if !sync.syncer_binlog_gtid.is_empty() {
+        text += &format!(" (GTIDs {})", sync.syncer_binlog_gtid);
+    }
+    text += ". Later writes are lost.";
+    if sync.remaining_bytes > 0 {
+        text += &format!(" At its last contact, {} bytes of binlog were not applied.", sync.remaining_bytes);
+    }
+    if sync.detached_table_count > 0 {
+        text += &format!(" Lagging tables, which lack earlier writes too: {}.", sync.detached_table_count);
+    }
+    text
+}

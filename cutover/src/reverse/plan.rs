@@ -1,0 +1,207 @@
+//! Decides whether a cutover has a reverse task, and reports that as the checklist item Way back.
+
+use dm_config::SecretKey;
+use dm_cutover_machine::{
+    checklist::{Finding, Item, Severity, Topic},
+    options::Reverse,
+    plan::ReverseTask,
+};
+use dm_cutover_rules::{
+    inverse::{Catalog, Coverage, Inverse, invert},
+    rollback_plan::reverse_name,
+};
+use dm_model::{Location, shell_word};
+use dm_mysql::inspector::Inspector;
+use dm_rules::{
+    block_allow::is_meta_schema,
+    online_ddl::TableKind,
+    row_omission::{RowOmission, RowRules},
+};
+
+use crate::{
+    Failure, Inventory, Migration, Result, Source, listed,
+    reverse::{
+        files,
+        problem::{Obstacle, Problem},
+        readiness::{self, Candidate, Privileges},
+    },
+};
+
+/// The result of [`plan`].
+#[derive(Debug)]
+pub struct WayBack {
+    pub item: Item,
+    /// `None` if a finding rules it out, even an accepted one.
+    pub task: Option<ReverseTask>,
+}
+
+/// Plans the reverse task, and runs its precheck. `irreversible` says why triggers or events cannot leave the source;
+/// `key` encrypts the passwords.
+///
+/// A table that only the target has counts as foreign, so replication should have caught up. Under [`Reverse::Never`]
+/// the task is planned for a later `--reverse`, and [`check_late_start`] checks the privileges and runs the precheck.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn plan(
+    migration: &Migration,
+    inventory: &Inventory,
+    irreversible: &[String],
+    key: Option<&SecretKey>,
+) -> Result<WayBack> {
+    let refused = |problem: Problem| Ok(WayBack::refused(migration, vec![(problem, String::new())]));
+    let mut target = migration.connect_target().await?;
+    if target.facts().is_tidb {
+        return refused(Problem::TiDb);
+    }
+    let [source] = migration.sources.as_slice() else {
+        return refused(Problem::SeveralSources { n_sources: migration.sources.len() });
+    };
+    if let Some(problem) = omission(source, inventory) {
+        return refused(problem);
+    }
+    let mut server = source.connect().await?;
+    // The target first: a table that is created meanwhile must not look foreign.
+    let in_target = catalog(&mut target, source).await?;
+    let config = &source.config;
+    let task = Coverage { list: config.block_allow_list.clone(), routes: config.routes.clone(), case: config.case };
+    let inverse = match invert(&task, &catalog(&mut server, source).await?, &in_target) {
+        Ok(inverse) => inverse,
+        Err(reason) => return refused(reason.into()),
+    };
+
+    let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
+        Ok(task) => task,
+        Err(reason) => return refused(Problem::Precheck { reason }),
+    };
+    let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
+    if !irreversible.is_empty() {
+        obstacles.push((Problem::Irreversible { reasons: listed(irreversible, "; ") }, String::new()));
+    }
+    let mut warnings = Vec::new();
+    if migration.options.reverse != Reverse::Never {
+        let do_dbs = &inverse.coverage.list.do_dbs;
+        let privileges = Privileges::read(migration, source, inventory, do_dbs, &mut server, &mut target).await?;
+        obstacles.extend(privileges.for_task);
+        warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
+        if obstacles.is_empty() {
+            obstacles = match Candidate::parse(&task.task_file, &task.source_file, key) {
+                Ok(candidate) => Box::pin(candidate.precheck()).await?,
+                Err(problem) => vec![(problem, String::new())],
+            };
+        }
+    }
+    if !obstacles.is_empty() {
+        return Ok(WayBack::refused(migration, obstacles));
+    }
+    Ok(WayBack { item: Item::new(Topic::WayBack, summary(migration, &inverse), warnings), task: Some(task) })
+}
+
+/// Checks that a reverse task which the cutover did not start can still start at `start`, its commit point. Once the
+/// master has begun to start it, it only retries.
+///
+/// # Errors
+/// The obstacles, each with its fix; or a server does not answer.
+pub async fn check_late_start(
+    migration: &Migration,
+    task: &ReverseTask,
+    start: &Location,
+    key: Option<&SecretKey>,
+) -> Result<()> {
+    let [source] = migration.sources.as_slice() else {
+        return Err(Problem::SeveralSources { n_sources: migration.sources.len() }.into());
+    };
+    let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
+    let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
+    let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
+    let (inventory, do_dbs) = (Box::pin(Inventory::read(migration)).await?, &candidate.subtask.block_allow_list.do_dbs);
+    let privileges = Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
+    obstacles.extend(privileges.for_task);
+    if obstacles.is_empty() {
+        // The precheck would notice it, too, but the task may have switched that off.
+        if !readiness::has_binlog(&mut target, start).await? {
+            return Err(Problem::Purged { start: start.position.to_string() }.into());
+        }
+        obstacles = Box::pin(candidate.precheck()).await?;
+    }
+    Failure::unless_empty(obstacles.into_iter().map(|it| finding(Severity::Fatal, it)).collect())
+}
+
+impl WayBack {
+    /// The result if the cluster already has a task with the name of the reverse task.
+    #[must_use]
+    pub fn with_name_taken(self, migration: &Migration) -> Self {
+        if self.task.is_none() || migration.options.reverse == Reverse::Never {
+            return self;
+        }
+        let name = reverse_name(migration.task.as_str());
+        let command = format!("dmctl stop-task {}", shell_word(&name));
+        Self::refused(migration, vec![(Problem::NameTaken { name }, command)])
+    }
+
+    fn refused(migration: &Migration, obstacles: Vec<Obstacle>) -> Self {
+        let severity = |problem: &Problem| match migration.options.reverse {
+            Reverse::Never => None,
+            Reverse::IfPossible if problem.is_inherent() => Some(Severity::Warning),
+            Reverse::IfPossible => Some(Severity::Blocks),
+            Reverse::Required => Some(Severity::Fatal),
+        };
+        let findings = obstacles.into_iter().filter_map(|it| Some(finding(severity(&it.0)?, it))).collect();
+        let summary = match migration.options.reverse {
+            Reverse::Never => "No reverse task, as requested. It cannot be added later.",
+            Reverse::IfPossible | Reverse::Required => {
+                "No reverse task: writes to the target will not reach the source."
+            }
+        };
+        Self { item: Item::new(Topic::WayBack, summary, findings), task: None }
+    }
+}
+
+fn finding(severity: Severity, (problem, command): Obstacle) -> Finding {
+    Finding::new(severity, &problem).with_command(command)
+}
+
+fn summary(migration: &Migration, inverse: &Inverse) -> String {
+    if migration.options.reverse == Reverse::Never {
+        return "No reverse task, as requested. `--reverse` can add it later.".to_owned();
+    }
+    let name = reverse_name(migration.task.as_str());
+    let mut text = format!("Task {name} will replicate the target's changes back to the source.");
+    if !inverse.foreign.is_empty() {
+        text += &format!(" It leaves out what did not come from the source: {}.", listed(&inverse.foreign, ", "));
+    }
+    text
+}
+
+/// Why the target does not have all data of the migrated tables. A reverse task would apply its changes to other rows
+/// than the source has, and its repair would delete the only copy of the omitted ones.
+fn omission(source: &Source, inventory: &Inventory) -> Option<Problem> {
+    if !source.is_replicated() {
+        return Some(Problem::CopyOnly);
+    }
+    if let Some(column) = inventory.ignored_columns.first() {
+        return Some(Problem::IgnoredColumns { column: column.clone() });
+    }
+    let has_copy_condition = source.config.mode.has_dump() && source.config.dump.row_condition().is_some();
+    let mut tables = inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
+    let filtered = tables.find(|table| {
+        let has_expression_filter = source.config.expression_filters.iter().any(|filter| {
+            filter.schema.eq_ignore_ascii_case(&table.schema) && filter.table.eq_ignore_ascii_case(&table.table)
+        });
+        let event_filter = &source.rules.event_filter;
+        let omission = RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
+        omission.is_some_and(|it| it != RowOmission::RefusedEvent)
+    });
+    filtered.map(|table| Problem::FilteredRows { table: table.clone() })
+}
+
+async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {
+    let is_data = |schema: &str| !is_meta_schema(schema, &source.config.meta_schema);
+    let databases: Vec<String> = server.query("SELECT schema_name FROM information_schema.schemata").await?;
+    let tables = server.tables().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
+    Ok(Catalog {
+        databases: databases.into_iter().filter(|it| is_data(it)).collect(),
+        tables: tables.filter(|it| is_data(&it.schema) && source.kind(it) == TableKind::Real).collect(),
+        lowers_names: server.facts().lower_case_table_names == 1,
+    })
+}

@@ -1,0 +1,106 @@
+//! The reasons why there is no reverse task, or why going back would fail.
+
+use dm_cutover_rules::inverse::NotInvertible;
+use dm_model::{
+    Provider, TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+
+/// A problem, and the commands that fix it.
+pub(crate) type Obstacle = (Problem, String);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("there is no reverse task, because DM cannot read changes from TiDB")]
+    TiDb,
+    #[error("there is no reverse task, because the task only copies")]
+    CopyOnly,
+    #[error("there is no reverse task, because the task has {n_sources} sources")]
+    SeveralSources { n_sources: usize },
+    #[error("there is no reverse task")]
+    NotInvertible(#[from] NotInvertible),
+    #[error("there is no reverse task, because the target lacks columns of `ignore-columns`, such as {column}")]
+    IgnoredColumns { column: String },
+    #[error("there is no reverse task, because the task's filters leave out rows or changes of {table}")]
+    FilteredRows { table: TableName },
+    #[error("the reverse task needs the target's binlog, which is off")]
+    NoBinlog,
+    #[error("the reverse task needs {name}={needed} in the target, which has {value}")]
+    Setting { name: &'static str, value: String, needed: &'static str },
+    #[error("DM's user in {server} lacks privileges for the reverse task{}", restricted(*.provider))]
+    Unprivileged { server: String, provider: Option<Provider> },
+    #[error("the triggers and events of the source would repeat the changes of the reverse task: {reasons}")]
+    Irreversible { reasons: String },
+    #[error("the source is a replica, so the reverse task would write to it and not to its primary")]
+    Replica,
+    #[error("the reverse task cannot start, because a task {name} exists")]
+    NameTaken { name: String },
+    #[error("the reverse task fails its precheck: {reason}")]
+    Precheck { reason: String },
+    #[error("DM's user in the target lacks privileges for the cutover that goes back")]
+    UnprivilegedLater,
+    #[error("the reverse task must start at {start}, and the target has purged that binlog")]
+    Purged { start: String },
+}
+
+fn restricted(provider: Option<Provider>) -> String {
+    provider.map(|provider| format!("; {provider} may deny some of them")).unwrap_or_default()
+}
+
+impl Problem {
+    /// Whether this kind of migration never has a reverse task.
+    pub(crate) fn is_inherent(&self) -> bool {
+        match self {
+            Self::TiDb
+            | Self::CopyOnly
+            | Self::SeveralSources { .. }
+            | Self::NotInvertible(_)
+            | Self::IgnoredColumns { .. }
+            | Self::FilteredRows { .. } => true,
+            Self::NoBinlog
+            | Self::Setting { .. }
+            | Self::Unprivileged { .. }
+            | Self::Irreversible { .. }
+            | Self::Replica
+            | Self::NameTaken { .. }
+            | Self::Precheck { .. }
+            | Self::UnprivilegedLater
+            | Self::Purged { .. } => false,
+        }
+    }
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::TiDb => {
+                (61570, "To be able to go back, start a TiCDC changefeed. The cutover's report has its command.")
+            }
+            Self::CopyOnly => {
+                (61571, "To go back after the first write to the target, migrate it to an empty database.")
+            }
+            Self::SeveralSources { .. }
+            | Self::NotInvertible(_)
+            | Self::IgnoredColumns { .. }
+            | Self::FilteredRows { .. } => (
+                61572,
+                "To go back after the first write to the target, apply its changes to the source yourself, from the binlog position in the cutover's report.",
+            ),
+            Self::NoBinlog => (61573, "Restart the target with `log_bin`, or add `--no-reverse`."),
+            Self::Setting { .. } => {
+                (61574, "Set the variable in the target and in its option file, or add `--no-reverse`.")
+            }
+            Self::Unprivileged { .. } => (61575, "Grant them there as an administrator, or add `--no-reverse`."),
+            Self::Irreversible { .. } => (61576, "Remove the causes, or add `--no-reverse`."),
+            Self::Replica => (
+                61577,
+                "Migrate from the primary, or add `--no-reverse`. If the source was promoted, run RESET REPLICA ALL there.",
+            ),
+            Self::NameTaken { .. } => (61578, "Stop that task, or add `--no-reverse`."),
+            Self::Precheck { .. } => (61579, "Remove the cause, or add `--no-reverse`."),
+            Self::UnprivilegedLater => (61580, "Grant them in the target before you go back."),
+            Self::Purged { .. } => (61581, "To be able to go back, migrate the target to an empty database."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}

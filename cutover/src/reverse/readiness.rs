@@ -1,0 +1,158 @@
+//! Whether the two servers can swap their roles: the binlog, the privileges, and the precheck of the reverse task.
+
+use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover_machine::options::BlockKind;
+use dm_model::{
+    Flavor, Location, SourceId,
+    dump::Summary,
+    error::{Chain, Report},
+};
+use dm_mysql::{ServerFacts, error_number::SPECIFIC_ACCESS_DENIED, inspector::Inspector};
+use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingLimits, progress::Prechecks, tables::HAS_TRIGGERS};
+use dm_preflight::grants::{Account, Databases, Duty};
+use futures::{FutureExt, future::BoxFuture};
+
+use crate::{
+    Address, Inventory, Migration, Result, Source,
+    reverse::problem::{Obstacle, Problem},
+};
+
+/// What the settings and the replication channels rule out.
+pub(crate) async fn of_servers(
+    migration: &Migration,
+    source: &mut Inspector,
+    target: &ServerFacts,
+) -> Result<Vec<Obstacle>> {
+    let mut obstacles = of_binlog(target, &migration.target_address());
+    obstacles.extend(is_replica(source).await?.then(|| (Problem::Replica, String::new())));
+    Ok(obstacles)
+}
+
+/// Whether the file of `start` has not been purged.
+pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Result<bool> {
+    let (name, mut is_listed) = (Some(start.position.file.as_bytes()), false);
+    target.read_rows("SHOW BINARY LOGS", |row| is_listed |= row.first() == Some(&name)).await?;
+    Ok(is_listed)
+}
+
+fn of_binlog(target: &ServerFacts, address: &Address) -> Vec<Obstacle> {
+    if !target.log_bin {
+        return vec![(Problem::NoBinlog, String::new())];
+    }
+    let settings = [("binlog_format", &target.binlog_format, "ROW"), ("binlog_row_image", &target.row_image, "FULL")];
+    let wrong =
+        settings.into_iter().filter(|(_, value, needed)| !value.is_empty() && !value.eq_ignore_ascii_case(needed));
+    let obstacle = |(name, value, needed): (&'static str, &String, &'static str)| {
+        // A managed service has its own way to set variables.
+        let command = target.provider.is_none().then(|| format!("SET GLOBAL {name} = '{needed}';"));
+        (Problem::Setting { name, value: value.clone(), needed }, address.script(command))
+    };
+    wrong.map(obstacle).collect()
+}
+
+/// False if the user may not read the replica status. The item Writers reports that.
+async fn is_replica(server: &mut Inspector) -> Result<bool> {
+    let sql = match server.facts().flavor {
+        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
+        Flavor::MySql if server.facts().version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
+        Flavor::MySql => "SHOW SLAVE STATUS",
+    };
+    // The internal channels of Group Replication have no primary.
+    let mut has_channel = false;
+    let is_internal = |value: &Option<&[u8]>| value.is_some_and(|it| it.starts_with(b"group_replication_"));
+    match server.read_rows(sql, |row| has_channel |= !row.iter().any(is_internal)).await {
+        Err(error) if error.number() != Some(SPECIFIC_ACCESS_DENIED) => Err(error.into()),
+        Ok(_) | Err(_) => Ok(has_channel),
+    }
+}
+
+/// What DM's users lack.
+pub(crate) struct Privileges {
+    pub(crate) for_task: Vec<Obstacle>,
+    /// For the cutover of the reverse task.
+    pub(crate) for_going_back: Option<Obstacle>,
+}
+
+impl Privileges {
+    /// `source` is connected to `subtask`'s source. `do_dbs` is that of the reverse task.
+    pub(crate) async fn read(
+        migration: &Migration,
+        subtask: &Source,
+        inventory: &Inventory,
+        do_dbs: &[String],
+        source: &mut Inspector,
+        target: &mut Inspector,
+    ) -> Result<Self> {
+        let (config, target_address) = (&subtask.config, migration.target_address());
+        let mut in_source = Databases::new(&config.meta_schema);
+        let mut in_target = in_source.clone();
+        for pattern in &config.block_allow_list.do_dbs {
+            in_source.add_pattern(pattern);
+        }
+        // A foreign database that the target's user cannot see would be replicated back.
+        in_target.is_all = do_dbs.is_empty() || !do_dbs.iter().all(|pattern| in_target.add_pattern(pattern));
+        for table in inventory.tables.values() {
+            in_target.names.insert(table.name.schema.clone());
+            in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
+        }
+        let is_read_only = source.facts().read_only || migration.options.block == Some(BlockKind::Server);
+        let duties: &[Duty] = if is_read_only { &[Duty::Apply, Duty::OverrideReadOnly] } else { &[Duty::Apply] };
+        let (writer, reader) = (Account::read(source).await?, Account::read(target).await?);
+        let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
+            obstacle(Problem::Unprivileged { server: server.to_owned(), provider: facts.provider }, address, grants)
+        };
+        let for_task = [
+            unprivileged("the source", &subtask.address(), source.facts(), writer.missing(duties, &in_source)),
+            unprivileged(
+                "the target",
+                &target_address,
+                target.facts(),
+                reader.missing(&[Duty::ReadBinlog], &in_target),
+            ),
+        ];
+        let mut later = vec![Duty::ReadObjects];
+        later.extend((migration.options.block != Some(BlockKind::External)).then_some(Duty::BlockAccounts));
+        let for_going_back = obstacle(Problem::UnprivilegedLater, &target_address, reader.missing(&later, &in_target));
+        Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
+    }
+}
+
+fn obstacle(problem: Problem, server: &Address, grants: Vec<String>) -> Option<Obstacle> {
+    (!grants.is_empty()).then(|| (problem, server.script(grants)))
+}
+
+/// A reverse task as the master will read it.
+pub(crate) struct Candidate {
+    task: TaskConfig,
+    pub(crate) subtask: SubtaskConfig,
+}
+
+impl Candidate {
+    pub(crate) fn parse(task: &str, source: &str, key: Option<&SecretKey>) -> std::result::Result<Self, Problem> {
+        let parsed = TaskConfig::parse(task).and_then(|(task, _)| {
+            Ok(Self { subtask: SubtaskConfig::resolve(&task, &SourceConfig::parse(source)?.0, key)?, task })
+        });
+        parsed.map_err(|error| Problem::Precheck { reason: Chain(&error).to_string() })
+    }
+
+    /// The failures, except for the source's triggers, which the cutover drops.
+    pub(crate) async fn precheck(&self) -> Result<Vec<Obstacle>> {
+        let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
+        let (task, subtasks) = (&self.task, std::slice::from_ref(&self.subtask));
+        let result = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump).await;
+        let result = result.map_err(|unreachable| unreachable.error)?;
+        let findings = result.checks().iter().flat_map(|check| &check.findings);
+        let failures =
+            findings.filter(|it| it.severity == CheckState::Fail && !it.short_error.starts_with(HAS_TRIGGERS));
+        Ok(failures.map(|it| (Problem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
+    }
+}
+
+/// A reverse task is incremental, so its precheck reads no dump.
+struct NoDump;
+
+impl DumpReader for NoDump {
+    fn summarize<'a>(&'a self, _: &'a SourceId, _: Flavor) -> BoxFuture<'a, std::result::Result<Summary, Report>> {
+        std::future::ready(Ok(Summary::default())).boxed()
+    }
+}

@@ -1,0 +1,110 @@
+//! Reads a source's binlog for writes to the task's tables. Each look begins where the last one ended, so no logged
+//! write is missed. A look that fails or is dropped can be repeated.
+
+use dm_cutover_rules::writes::Scan;
+use dm_model::{BinlogPosition, Location};
+use dm_mysql::{inspector::Inspector, text::literal};
+
+use crate::{
+    Result, Source,
+    write_block::{problem::Problem, query::rows},
+};
+
+/// Events in one SHOW BINLOG EVENTS. Some servers let no transaction commit while it runs.
+const PAGE_EVENTS: usize = 500;
+
+/// File, offset, type, server id, end and description.
+type EventLine = (String, u64, String, u64, u64, Option<Vec<u8>>);
+
+/// How far the binlog has been read.
+pub(crate) struct Cursor {
+    pub(crate) server_uuid: String,
+    pub(crate) location: Location,
+    scan: Scan,
+}
+
+/// The first write that a look has found.
+pub(crate) struct Write {
+    pub(crate) what: String,
+    /// The start of its transaction.
+    pub(crate) position: BinlogPosition,
+}
+
+impl Cursor {
+    pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
+        let location = server.binlog_end().await?.ok_or_else(|| Problem::NoBinlog { id: source.id().clone() })?;
+        Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default() })
+    }
+
+    /// The reverse task's writes do not count for it.
+    pub(crate) fn at_commit_point(server_uuid: String, location: Location) -> Self {
+        Self { server_uuid, location, scan: Scan::after_commit() }
+    }
+
+    /// Moves to the end of the binlog. The inner error says that the binlog does not continue the one read so far.
+    pub(crate) async fn look(
+        &mut self,
+        source: &Source,
+        server: &mut Inspector,
+    ) -> dm_mysql::Result<std::result::Result<Option<Write>, Problem>> {
+        let (from, end) = (self.location.position.clone(), server.binlog_end().await?.unwrap_or_default());
+        let mut files = vec![from.file.clone()];
+        if from.file != end.position.file && !end.is_empty() {
+            files = rows::<1>(server, "SHOW BINARY LOGS").await?.concat();
+            files = files.into_iter().skip_while(|file| *file != from.file).collect();
+        }
+        if server.facts().server_uuid != self.server_uuid || files.is_empty() || !end.position.has_reached(&from) {
+            return Ok(Err(Problem::OtherBinlog { id: source.id().clone() }));
+        }
+        let mut write = None;
+        for file in files {
+            let offset = if file == from.file { from.offset } else { BinlogPosition::FIRST_OFFSET };
+            write = self.read_file(source, server, BinlogPosition::new(file, offset), &end.position).await?;
+            if write.is_some() {
+                break;
+            }
+        }
+        self.location = end;
+        Ok(Ok(write))
+    }
+
+    async fn read_file(
+        &mut self,
+        source: &Source,
+        server: &mut Inspector,
+        mut at: BinlogPosition,
+        end: &BinlogPosition,
+    ) -> dm_mysql::Result<Option<Write>> {
+        let (flavor, mut start, mut n_events) = (server.facts().flavor, at.offset, PAGE_EVENTS);
+        while at.is_before(end) {
+            let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}", literal(&at.file), at.offset);
+            let mut page: Vec<EventLine> = server.query(&sql).await?;
+            page.retain(|(_, offset, ..)| at.file != end.file || *offset < end.offset);
+            for (_, offset, event_type, _, _, info) in &page {
+                if event_type.ends_with("Gtid") {
+                    start = *offset;
+                }
+                let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
+                if let Some(what) = self.scan.next(event_type, &info, flavor, source) {
+                    return Ok(Some(Write { what, position: BinlogPosition::new(at.file, start) }));
+                }
+            }
+            if page.len() < n_events {
+                break;
+            }
+            match next_page(&page).filter(|offset| *offset > at.offset) {
+                Some(offset) => (at.offset, n_events) = (offset, PAGE_EVENTS),
+                None => n_events *= 2,
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Where reading continues. Events inside a compressed transaction have no offsets of their own, so it is read again.
+fn next_page(page: &[EventLine]) -> Option<u64> {
+    let (_, offset, _, _, end, _) = page.last()?;
+    let is_compressed = page.iter().any(|(_, at, event_type, ..)| at == offset && event_type == "Transaction_payload");
+    // The end has 32 bits in the event's header.
+    Some(if is_compressed || end <= offset { *offset } else { *end })
+}

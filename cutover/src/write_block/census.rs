@@ -1,0 +1,122 @@
+//! The migrated tables, other databases, accounts and events of a source's server. It is read before the outage.
+//!
+//! Several sources, and the target, may be the same server. Such sources have the same census.
+
+use dm_cutover_rules::writers::{Code, CodeKind, Footprint, Login};
+use dm_model::{Flavor, TableName};
+use dm_mysql::{Result, inspector::Inspector, privileges::Grants};
+use dm_rules::block_allow::{is_meta_schema, is_system_schema};
+
+use crate::{
+    Migration, Source,
+    write_block::{
+        grant_tables,
+        query::{rows, rows_if_allowed},
+    },
+};
+
+const CODE: [(CodeKind, &str); 3] = [
+    (CodeKind::Routine, "SELECT routine_schema, routine_name, routine_definition FROM information_schema.routines"),
+    (
+        CodeKind::Trigger,
+        "SELECT event_object_schema, event_object_table, action_statement FROM information_schema.triggers",
+    ),
+    (
+        CodeKind::View,
+        "SELECT table_schema, table_name, view_definition FROM information_schema.views \
+         WHERE table_schema <> 'sys' AND is_updatable = 'YES' AND security_type = 'DEFINER'",
+    ),
+];
+
+pub(crate) struct Census {
+    /// The indexes of the sources on this server, in ascending order.
+    pub(crate) source_idxs: Vec<usize>,
+    pub(crate) is_target: bool,
+    pub(crate) footprint: Footprint,
+    /// The databases outside the migration, except those known to have no table.
+    pub(crate) others: Vec<String>,
+    /// `None`: DM's user may not read the grant tables.
+    pub(crate) logins: Option<Vec<Login>>,
+    /// Those of DM's user.
+    pub(crate) grants: Grants,
+}
+
+/// An enabled event.
+pub(crate) struct Event {
+    pub(crate) name: TableName,
+    pub(crate) definer: String,
+    pub(crate) body: String,
+}
+
+impl Census {
+    /// One for each of `servers`, which are those of the sources. `tables`: the migrated tables, each with the index of its source.
+    pub(crate) async fn take(
+        migration: &Migration,
+        servers: &mut [Inspector],
+        tables: &[(usize, &TableName)],
+    ) -> Result<Vec<Self>> {
+        let target = migration.connect_target().await?.facts().identity();
+        let identities: Vec<_> = servers.iter().map(|it| it.facts().identity()).collect();
+        let mut all = Vec::new();
+        for (server, identity) in servers.iter_mut().zip(&identities) {
+            let source_idxs: Vec<usize> = (0..identities.len()).filter(|idx| identities[*idx] == *identity).collect();
+            let sources: Vec<&Source> = source_idxs.iter().filter_map(|idx| migration.sources.get(*idx)).collect();
+            let is_target = *identity == target;
+            let code = code(server).await?;
+            let tables = tables.iter().filter(|(idx, _)| source_idxs.contains(idx)).map(|(_, name)| *name);
+            let (footprint, grants) = (Footprint::new(tables, &code), server.grants().await?);
+            let mut others = databases(server, &grants).await?;
+            others.retain(|name| {
+                let is_meta = sources.iter().any(|it| is_meta_schema(name, &it.config.meta_schema));
+                !(footprint.has_schema(name) || is_system_schema(name) || is_meta)
+            });
+            let mut own_users: Vec<&str> = sources.iter().map(|it| it.config.from.user.as_str()).collect();
+            own_users.extend(is_target.then_some(migration.target.user.as_str()));
+            let logins = grant_tables::read(server).await?.map(|it| it.logins(&footprint, &others, &own_users));
+            all.push(Self { source_idxs, is_target, footprint, others, logins, grants });
+        }
+        Ok(all)
+    }
+
+    /// Empty if they are hidden.
+    pub(crate) fn logins(&self) -> &[Login] {
+        self.logins.as_deref().unwrap_or_default()
+    }
+
+    /// The enabled events that DM's user can see, and whether these are all.
+    pub(crate) async fn events(&self, server: &mut Inspector) -> Result<(Vec<Event>, bool)> {
+        let event =
+            |[schema, name, definer, body]: [String; 4]| Event { name: TableName::new(schema, name), definer, body };
+        let sql = "SELECT db, name, definer, body_utf8 FROM mysql.event WHERE status = 'ENABLED'";
+        if server.facts().flavor == Flavor::MariaDb
+            && let Some(found) = rows_if_allowed(server, sql).await?
+        {
+            return Ok((found.into_iter().map(event).collect(), true));
+        }
+        let sql = "SELECT event_schema, event_name, definer, event_definition FROM information_schema.events \
+                   WHERE status = 'ENABLED'";
+        Ok((rows(server, sql).await?.into_iter().map(event).collect(), self.grants.has_globally("EVENT")))
+    }
+}
+
+/// One connection to each source, in their order.
+pub(crate) async fn connect_all(migration: &Migration) -> Result<Vec<Inspector>> {
+    futures::future::try_join_all(migration.sources.iter().map(Source::connect)).await
+}
+
+/// Without the objects whose text is hidden from DM's user.
+async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
+    let mut code = Vec::new();
+    for (kind, sql) in CODE {
+        let found = rows(server, sql).await?.into_iter().filter(|[_, _, body]| !body.is_empty());
+        code.extend(found.map(|[schema, name, body]| Code { kind, name: TableName::new(schema, name), body }));
+    }
+    Ok(code)
+}
+
+async fn databases(server: &mut Inspector, grants: &Grants) -> Result<Vec<String>> {
+    let used = rows::<1>(server, "SELECT DISTINCT table_schema FROM information_schema.tables").await?.concat();
+    let mut all = rows::<1>(server, "SHOW DATABASES").await?.concat();
+    all.retain(|name| used.contains(name) || !grants.has_on_schema("SELECT", name));
+    Ok(all)
+}

@@ -1,0 +1,213 @@
+//! Stops the writes to one source: events first, then accounts, then `read_only`, and last the sessions that remain.
+//!
+//! No wait here has a limit of its own, except those whose failure has a more precise message than the driver's.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use dm_cutover_machine::{
+    checklist::{Finding, Severity},
+    options::BlockKind,
+    plan::{Restriction, WriteBlock},
+};
+use dm_cutover_rules::writers::{Session, Transaction};
+use dm_mysql::inspector::Inspector;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::{
+    Migration, Result, Source,
+    write_block::{
+        activity::{self, POLL, QUIET_POLL},
+        binlog::{Cursor, Write},
+        kill,
+        problem::{Problem, list},
+        restriction::{Change, State, locked_accounts},
+    },
+};
+
+/// How long open transactions may go on before their sessions are killed.
+const GRACE: Duration = Duration::from_millis(30);
+/// How long a login that began before the lock is waited for. A port scanner never completes it.
+const LOGIN_LIMIT: Duration = Duration::from_millis(100);
+
+/// The killed sessions by ID.
+type Killed = BTreeMap<u64, Session>;
+
+struct Imposition<'a> {
+    migration: &'a Migration,
+    source: &'a Source,
+    block: &'a WriteBlock,
+    held: Option<&'a BTreeSet<u64>>,
+    /// Before the block.
+    state: State,
+}
+
+/// Returns when no transaction of the application can commit any more. Under an external block, that is when the binlog
+/// has had no write for the quiet time. Only `session` changes the server's state.
+///
+/// `held`: the IDs of the connections that the task's proxies hold, if it has proxies. The result then names the sessions
+/// that were ended.
+///
+/// # Errors
+/// The server refuses a change or does not answer; a prepared XA transaction remains; or, under an external block, the
+/// writes go on, or the source is a replica that lags.
+pub async fn impose(
+    migration: &Migration,
+    source: &Source,
+    session: &mut Inspector,
+    block: &WriteBlock,
+    held: Option<&BTreeSet<u64>>,
+) -> Result<Option<Finding>> {
+    let state = State::read(session, &block.restrictions, &block.writers).await?;
+    let this = Imposition { migration, source, block, held, state };
+    this.stop_events(session).await?;
+    migration.say(format!("the account locks in source {}", source.id()));
+    this.state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
+    let (grace_end, mut killed) = (Instant::now() + GRACE, Killed::new());
+    if block.kind == BlockKind::Server {
+        migration.say(format!("`read_only` in source {}, which running statements hold up", source.id()));
+        tokio::select! {
+            biased;
+            outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => outcome?,
+            Err(failure) = this.clear_way(grace_end, &mut killed) => return Err(failure),
+        }
+    }
+    killed.extend(this.end_sessions(session, grace_end).await?);
+    if block.kind == BlockKind::External {
+        this.await_quiet(session).await?;
+    }
+    let prepared = activity::transactions(session).await?.into_iter().filter(activity::is_detached).collect();
+    if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
+        return Err(problem.into());
+    }
+    let bypassed = Problem::Bypassed { id: source.id().clone(), sessions: list(killed.values()) };
+    Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
+}
+
+impl Imposition<'_> {
+    /// A running event is not killed, because nothing would repeat its work. The application still writes meanwhile.
+    async fn stop_events(&self, session: &mut Inspector) -> Result<()> {
+        let (id, restrictions) = (self.source.id(), &self.block.restrictions);
+        let definers = restrictions.iter().filter_map(|it| match it {
+            Restriction::DisabledEvent { definer, .. } => Some(definer),
+            Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => None,
+        });
+        let definers: BTreeSet<&String> = definers.collect();
+        if definers.is_empty() {
+            return Ok(());
+        }
+        self.migration.say(format!("ALTER EVENT in source {id}"));
+        self.state.disable_events(session, restrictions).await?;
+        let mut running = activity::sessions(session).await?;
+        loop {
+            running.retain(|it| definers.iter().any(|definer| it.runs_event_of(definer)));
+            let Some(first) = running.first() else { return Ok(()) };
+            self.migration.say(format!("the running event in {first} in source {id}"));
+            sleep(POLL).await;
+            let now = activity::sessions(session).await?.into_iter();
+            running = now.filter(|now| running.iter().any(|it| it.id == now.id)).collect();
+        }
+    }
+
+    /// `SET GLOBAL read_only` waits for a statement that waits for a row whose holder waits for the SET. So a second
+    /// connection kills the statements that wait for rows, and the application's sessions, which may hold table locks.
+    async fn clear_way(&self, grace_end: Instant, killed: &mut Killed) -> Result<Infallible> {
+        sleep(POLL).await;
+        let mut server = self.source.connect().await?;
+        sleep_until(grace_end).await;
+        loop {
+            let transactions = activity::transactions(&mut server).await?;
+            let mut sessions = activity::sessions(&mut server).await?;
+            sessions.retain(|it| {
+                let transaction = transaction_of(it, &transactions);
+                it.is_client() && (self.must_end(it, transaction) || transaction.is_some_and(|it| it.waits_for_lock))
+            });
+            killed.extend(sessions.iter().map(|it| (it.id, it.clone())));
+            kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
+            sleep(POLL).await;
+        }
+    }
+
+    /// Sessions that connect later cannot write: their account is locked, or `read_only` applies to them.
+    async fn end_sessions(&self, server: &mut Inspector, grace_end: Instant) -> Result<Killed> {
+        if self.block.writers.is_empty() {
+            return Ok(Killed::new());
+        }
+        let (start, mut killed) = (Instant::now(), Killed::new());
+        let (mut sessions, mut is_first_look) = (activity::sessions(server).await?, true);
+        loop {
+            let transactions = activity::transactions(server).await?;
+            let (mut doomed, mut remaining) = (Vec::new(), Vec::new());
+            for session in &sessions {
+                let transaction = transaction_of(session, &transactions);
+                if killed.contains_key(&session.id) {
+                    remaining.push(session);
+                } else if session.is_client() && self.must_end(session, transaction) {
+                    let is_idle = session.command == "Sleep" && transaction.is_none();
+                    doomed.extend((is_idle || Instant::now() >= grace_end).then_some(session.id));
+                    remaining.push(session);
+                } else if session.command == "Connect" && start.elapsed() < LOGIN_LIMIT {
+                    remaining.extend((session.is_logging_in() || self.must_end(session, None)).then_some(session));
+                } else if activity::may_show_definer(session) {
+                    // It may be the application's. If it stays unidentified, the verification finds it.
+                    let is_writing = transaction.is_some_and(|it| it.has_changes) && Instant::now() < grace_end;
+                    remaining.extend((is_first_look || is_writing).then_some(session));
+                }
+            }
+            is_first_look = false;
+            let Some(first) = remaining.first() else { return Ok(killed) };
+            self.migration.say(format!("the end of {first} in source {}", self.source.id()));
+            kill::connections(server, &doomed).await?;
+            killed.extend(sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())));
+            let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
+            sleep(POLL).await;
+            sessions = activity::sessions(server).await?;
+            sessions.retain(|it| remaining.contains(&it.id) && !it.is_ending());
+        }
+    }
+
+    /// If the application shares DM's user, its sessions are told from DM's by their uncommitted changes.
+    fn must_end(&self, session: &Session, transaction: Option<&Transaction>) -> bool {
+        if self.held.is_some_and(|held| held.contains(&session.id)) {
+            return false;
+        }
+        let is_shared = self.migration.sources.iter().any(|it| it.config.from.user == session.user);
+        self.state.accounts_of(session).any(|(account, _)| {
+            self.block.writers.contains(account)
+                && (!is_shared
+                    || transaction.is_some_and(|it| it.has_changes)
+                    || locked_accounts(&self.block.restrictions).any(|it| it == account))
+        })
+    }
+
+    /// Writes that trail a pause command restart the quiet time. One that comes a whole quiet time late is a failure.
+    async fn await_quiet(&self, server: &mut Inspector) -> Result<()> {
+        let (id, quiet_ms) = (self.source.id(), self.migration.options.quiet_ms);
+        let (quiet, start) = (Duration::from_millis(quiet_ms), Instant::now());
+        let (mut cursor, mut since) = (Cursor::at_end(self.source, server).await?, start);
+        self.migration.say(format!("{quiet_ms} ms without a write to source {id}"));
+        loop {
+            sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;
+            let is_over = since.elapsed() >= quiet;
+            // First, so that the look includes what a replica applies meanwhile.
+            if is_over && let Some(lag) = server.replica_lag().await? {
+                return Err(Problem::Lagging { id: id.clone(), lag }.into());
+            }
+            match cursor.look(self.source, server).await?? {
+                Some(Write { what, position }) if start.elapsed() >= quiet => {
+                    return Err(Problem::Written { id: id.clone(), what, position }.into());
+                }
+                Some(_) => since = Instant::now(),
+                None if is_over => return Ok(()),
+                None => {}
+            }
+        }
+    }
+}
+
+fn transaction_of<'a>(session: &Session, transactions: &'a [Transaction]) -> Option<&'a Transaction> {
+    transactions.iter().find(|it| it.session == Some(session.id))
+}

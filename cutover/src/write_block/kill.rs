@@ -1,0 +1,52 @@
+//! Kills connections, many in one round trip.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_cutover_rules::writers::Session;
+use dm_model::Provider;
+use dm_mysql::{ServerFacts, inspector::Inspector};
+
+use crate::{
+    Result, Source,
+    write_block::{
+        activity,
+        problem::{Problem, list},
+    },
+};
+
+const UNKNOWN_THREAD: u16 = 1094;
+
+/// Does not wait until they are gone. One that has ended already is skipped.
+pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<()> {
+    let mut ids = ids.to_vec();
+    while !ids.is_empty() {
+        let sql = ids.iter().map(|id| statement(server.facts(), *id)).collect::<Vec<_>>().join(";");
+        let Err(error) = server.execute(&sql).await else { break };
+        if error.number() != Some(UNKNOWN_THREAD) {
+            return Err(Problem::refused("end the application's sessions")(error).into());
+        }
+        // The server has skipped the rest of the packet.
+        let (n_before, alive) = (ids.len(), activity::sessions(server).await?);
+        ids.retain(|id| alive.iter().any(|it| it.id == *id));
+        if ids.len() == n_before {
+            // That thread is exiting, and still listed.
+            tokio::time::sleep(activity::POLL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Reports sessions that pass the block, with the statements that end them.
+pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&Session]) -> Finding {
+    let command = source.address().script(sessions.iter().map(|it| statement(server, it.id) + ";"));
+    Problem::Intruders { id: source.id().clone(), sessions: list(sessions) }
+        .to_finding(Severity::Fatal)
+        .with_command(command)
+}
+
+fn statement(server: &ServerFacts, id: u64) -> String {
+    if server.provider.is_some_and(Provider::is_amazon) {
+        format!("CALL mysql.rds_kill({id})")
+    } else {
+        format!("KILL {id}")
+    }
+}

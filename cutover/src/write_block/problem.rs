@@ -1,0 +1,181 @@
+//! Why writes to a source cannot be blocked, or were not; each with its code and fix.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_model::{
+    BinlogPosition, Provider, SourceId,
+    error::{Class, Code, Coded, Level, Scope},
+};
+use dm_mysql::replica_status::ReplicaLag;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("somebody still writes to source {id}: {what} at {position}")]
+    Written { id: SourceId, what: String, position: BinlogPosition },
+    #[error("former source {id} was written to after the cutover: {what} at {position}")]
+    WrittenLate { id: SourceId, what: String, position: BinlogPosition },
+    #[error("source {id} has uncommitted changes of connection {connection}")]
+    Uncommitted { id: SourceId, connection: u64 },
+    #[error("source {id} has a prepared XA transaction")]
+    Prepared { id: SourceId },
+    #[error("source {id} writes no binlog, so DM cannot verify that its writes have stopped")]
+    NoBinlog { id: SourceId },
+    #[error("source {id} is another server than before, or its binlog was reset, purged or switched off")]
+    OtherBinlog { id: SourceId },
+    #[error("source {id} is a replica and may lack changes: {lag}")]
+    Lagging { id: SourceId, lag: ReplicaLag },
+    #[error("source {id} receives writes from another server, which a block on it does not stop")]
+    Replica { id: SourceId },
+    #[error("the block `{kind}` in source {id} would also stop {others}")]
+    StopsOthers { id: SourceId, kind: &'static str, others: String },
+    #[error("sessions that use migrated tables of source {id} are not stopped by the block: {sessions}")]
+    Intruders { id: SourceId, sessions: String },
+    #[error("sessions of source {id} bypass dm-proxy, and the block will end them: {sessions}")]
+    Bypassing { id: SourceId, sessions: String },
+    #[error("the block has ended sessions of source {id} that no dm-proxy held: {sessions}")]
+    Bypassed { id: SourceId, sessions: String },
+    #[error("the application uses DM's own account {account} in source {id}, and the block cannot stop it")]
+    SharedAccount { id: SourceId, account: String },
+    #[error("the block would stop nobody in source {id}: only DM and administrators can write ({accounts})")]
+    StopsNobody { id: SourceId, accounts: String },
+    #[error(
+        "the block does not stop these administrators of source {id}, and the application may use them: {accounts}"
+    )]
+    Administrators { id: SourceId, accounts: String },
+    #[error(
+        "source {id} is being written to ({what}) while no account that the block stops is connected, so the application may use {accounts}"
+    )]
+    Unexplained { id: SourceId, what: String, accounts: String },
+    #[error("no source has an account that DM may lock for {names}")]
+    UnknownAccounts { names: String },
+    #[error("events outside the migration may write to migrated tables of source {id}: {events}")]
+    ForeignEvents { id: SourceId, events: String },
+    #[error("events of source {id} use dynamic SQL or procedures that DM cannot read: {events}")]
+    OpaqueEvents { id: SourceId, events: String },
+    #[error("DM's user in source {id} may not read {what}")]
+    Hidden { id: SourceId, what: &'static str },
+    #[error("the replicas of source {id} will get the block's ALTER USER and ALTER EVENT statements")]
+    Logged { id: SourceId },
+    #[error("accounts that `--accounts` omits can still write to migrated tables of source {id}: {accounts}")]
+    Omitted { id: SourceId, accounts: String },
+    #[error("somebody has lifted a part of the block in source {id}: {restriction}")]
+    Lifted { id: SourceId, restriction: String },
+    #[error("source {id} is also the target, so `read_only` would stop the migration")]
+    IsTarget { id: SourceId },
+    #[error("the reverse task needs `super_read_only` off, and only that stops {accounts}")]
+    Readmitted { accounts: String },
+    #[error("source {id} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
+    NoLocks { id: SourceId, accounts: String },
+    #[error("cannot {action}")]
+    Refused {
+        action: &'static str,
+        #[source]
+        source: Box<dm_mysql::Error>,
+    },
+    #[error("DM's user in {server} lacks {privileges} to {purpose}")]
+    Unprivileged { server: String, privileges: String, purpose: String },
+    #[error("DM's user in {server} lacks {privileges}, and {provider} restricts administrative privileges")]
+    Restricted { server: String, privileges: String, provider: Provider },
+}
+
+impl Problem {
+    pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
+        Finding::new(severity, self)
+    }
+
+    pub(crate) fn refused(action: &'static str) -> impl FnOnce(dm_mysql::Error) -> Self {
+        move |source| Self::Refused { action, source: Box::new(source) }
+    }
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Written { .. } => {
+                (60540, "Stop that client or event, or name its account in `--accounts`. Then repeat the cutover.")
+            }
+            Self::WrittenLate { .. } => (
+                60970,
+                "Move that client to the target. Read the former source's binlog from the reported position, and copy what the target lacks to it. Do that before any `validation repair` of the reverse task, which would delete or overwrite these rows in the former source.",
+            ),
+            Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
+            Self::Prepared { .. } => (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK."),
+            Self::NoBinlog { .. } => (60547, "Restart the source with `log_bin`."),
+            Self::OtherBinlog { .. } => (60547, "Check `from` in the source file."),
+            Self::Lagging { lag: ReplicaLag::Hidden, .. } => {
+                (60822, "GRANT SLAVE MONITOR ON *.* to the source's user.")
+            }
+            Self::Lagging { lag: ReplicaLag::Stopped { .. } | ReplicaLag::Behind { .. }, .. } => (
+                60822,
+                "Start the source's replication and let it catch up. If the source was promoted, run RESET REPLICA ALL there.",
+            ),
+            Self::Replica { .. } => (
+                61500,
+                "Point the source at the primary, or stop the application yourself and add `--block external`. If the source was promoted, run RESET REPLICA ALL there.",
+            ),
+            Self::StopsOthers { .. } => {
+                (61501, "Add `--stop-others` to consent, or choose another `--block` or other `--accounts`.")
+            }
+            Self::Intruders { .. } => (
+                61502,
+                "If they are the application's, name all its accounts in `--accounts`, and DM locks them. Otherwise, or if their account was dropped, end these sessions.",
+            ),
+            Self::Bypassing { .. } => (61928, "Point these clients at a proxy, so that they move without an error."),
+            Self::Bypassed { .. } => (61929, "Point these clients at a proxy."),
+            Self::SharedAccount { .. } => (
+                61503,
+                "Give DM an account of its own, or stop the application yourself and add `--block external`. On MySQL, `--block server --no-reverse` also works.",
+            ),
+            Self::StopsNobody { .. } => (
+                61504,
+                "Name the application's account in `--accounts`. If DM uses it, too, stop the application yourself and add `--block external`.",
+            ),
+            Self::Administrators { .. } => (
+                61515,
+                "Name all accounts of the application in `--accounts`. DM locks these, and no other administrator.",
+            ),
+            Self::Unexplained { .. } => (
+                61516,
+                "Name all accounts of the application in `--accounts`, and DM locks them. If it uses DM's account, stop it yourself and add `--block external`.",
+            ),
+            Self::UnknownAccounts { .. } => (61505, "Give `--accounts` as `user` or `user@host`, as in `mysql.user`."),
+            Self::ForeignEvents { .. } => (
+                61506,
+                "Disable these events, or add `--stop-others`, and DM disables them. They do not move to the target.",
+            ),
+            Self::OpaqueEvents { .. } => (
+                61507,
+                "Disable these events, or check that they write to no migrated table and add `--accept writers`.",
+            ),
+            Self::Hidden { .. } => (
+                61508,
+                "Grant the privileges, or make sure yourself that nothing else writes, and add `--block external --accept writers`.",
+            ),
+            Self::Logged { .. } => (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off."),
+            Self::Omitted { .. } => (61510, "Add them to `--accounts`, or make sure that no client uses them."),
+            Self::Lifted { .. } => (61511, "Pause the tool that manages the server, and repeat the cutover."),
+            Self::IsTarget { .. } => (61512, "Use `--block accounts` or `--block external`."),
+            Self::Readmitted { .. } => (
+                61513,
+                "Make sure that the application no longer connects to the former source, run SET GLOBAL super_read_only = OFF there, and repeat the command.",
+            ),
+            Self::NoLocks { .. } => (
+                61514,
+                "Use `--block server` if these accounts lack SUPER. Otherwise stop the application yourself and add `--block external`.",
+            ),
+            Self::Refused { .. } => (60961, "Remove the cause that the server reports, and repeat the command."),
+            Self::Unprivileged { .. } => (
+                60967,
+                "Grant these privileges. `--block external` needs none to stop the application, because you stop it yourself.",
+            ),
+            Self::Restricted { .. } => {
+                (61380, "Use `--block accounts`, or stop the application yourself and add `--block external`.")
+            }
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// The first of `items`, separated by commas, and the number of the rest.
+pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    crate::listed(items, ", ")
+}

@@ -1,0 +1,192 @@
+//! The checklist's item Writers: plans the write block of each source, and what must be lifted in the target. It changes
+//! nothing.
+
+mod events;
+mod option;
+mod suspects;
+
+use std::collections::BTreeSet;
+
+use dm_cutover_machine::{
+    checklist::{Finding, Item, Severity, Topic},
+    options::BlockKind,
+    plan::{Restriction, WriteBlock},
+};
+use dm_cutover_rules::writers::{Class, Footprint, Session, Situation};
+use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
+use tokio::time::sleep;
+
+use self::{events::Events, option::BlockOption, suspects::Suspects};
+use crate::{
+    Inventory, Migration, Result, Source,
+    write_block::{
+        activity,
+        census::{Census, connect_all},
+        grant_tables,
+        privileges::{Need, User},
+        problem::{Problem, list},
+        restriction::{Change, State, locked_accounts},
+    },
+};
+
+/// The result of [`survey`].
+#[derive(Debug)]
+pub struct Survey {
+    /// [`Topic::Writers`].
+    pub item: Item,
+    /// One for each source. They must not be imposed if `item` has a fatal finding.
+    pub blocks: Vec<WriteBlock>,
+    /// The IDs of the sessions that the blocks would end.
+    doomed: BTreeSet<u64>,
+}
+
+impl Survey {
+    /// Names the sessions that the block would end, and that are not among the `proxied` connection IDs. The proxies must
+    /// have listed these after the survey: a session that exists both before and after their census cannot have missed it.
+    ///
+    /// # Errors
+    /// The source does not answer.
+    pub async fn bypassers(&self, migration: &Migration, proxied: &BTreeSet<u64>) -> Result<Option<Finding>> {
+        let [source] = &migration.sources[..] else { return Ok(None) };
+        let mut sessions = activity::sessions(&mut source.connect().await?).await?;
+        sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
+        let problem = Problem::Bypassing { id: source.id().clone(), sessions: list(&sessions) };
+        Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
+    }
+}
+
+/// What the plan for one server depends on.
+struct Site<'a> {
+    migration: &'a Migration,
+    source: &'a Source,
+    census: &'a Census,
+    situation: Situation<'a>,
+    user: User,
+    state: State,
+    events: Events,
+    has_other_primary: bool,
+    has_account_locks: bool,
+}
+
+/// Finds out who writes to each source, and plans the block that the options ask for, or else the best one.
+/// `starts_reverse`: a reverse task will write to the source, so `super_read_only` does not last.
+///
+/// # Errors
+/// A server does not answer. Everything else is a finding.
+pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse: bool) -> Result<Survey> {
+    let shards = inventory.tables.values().flat_map(|table| &table.shards);
+    let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
+    let mut servers = connect_all(migration).await?;
+    let censuses = Census::take(migration, &mut servers, &tables).await?;
+    let (mut blocks, mut summaries, mut findings) = (Vec::<WriteBlock>::new(), Vec::new(), Vec::new());
+    let (mut suspects, mut doomed) = (Vec::new(), BTreeSet::new());
+    for ((source, server), census) in migration.sources.iter().zip(&mut servers).zip(&censuses) {
+        // The first source on a server carries the block of all.
+        if let Some(first) = census.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
+            let (source, kind) = (source.id().clone(), first.kind);
+            blocks.push(WriteBlock { source, kind, restrictions: Vec::new(), writers: Vec::new() });
+            continue;
+        }
+        let (sessions, state) = (sessions(server, census).await?, State::read(server, &[], &[]).await?);
+        let user = User::read(server, source.address(), census.grants.clone()).await?;
+        let situation = Situation {
+            footprint: &census.footprint,
+            logins: census.logins(),
+            sessions: &sessions,
+            others: &census.others,
+            named: &migration.options.accounts,
+            keeps_super_read_only: state.super_read_only.is_some() && !starts_reverse,
+        };
+        let events = Events::plan(migration, source, server, census, &user).await?;
+        let has_other_primary = activity::has_other_primary(server).await?;
+        let has_account_locks = grant_tables::has_account_locks(server.facts());
+        let site =
+            Site { migration, source, census, situation, user, state, events, has_other_primary, has_account_locks };
+        let option = match migration.options.block {
+            Some(kind) => BlockOption::plan(&site, kind),
+            None => {
+                BlockOption::plan(&site, BlockKind::Accounts).or_better(BlockOption::plan(&site, BlockKind::Server))
+            }
+        };
+        summaries.push(option.summary(&site));
+        doomed.extend(sessions.iter().filter(|it| option.ends(&site, it)).map(|it| it.id));
+        suspects.extend(Box::pin(Suspects::find(&site, &option, server)).await?);
+        findings.extend(option.findings.into_iter().chain(site.events.findings));
+        findings.extend(lasting_problems(migration, source, server).await?);
+        blocks.push(option.block);
+    }
+    findings.extend(Suspects::findings(suspects, migration, &censuses));
+    let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
+    if migration.options.block != Some(BlockKind::External) {
+        let names = list(migration.options.accounts.iter().filter(is_unknown));
+        findings.extend((!names.is_empty()).then(|| Problem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
+    }
+    Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
+}
+
+/// What keeps the application from writing to the target: what is still in force of `inherited`, and `read_only` if it is
+/// on anyway. The findings name the privileges that DM lacks to lift it.
+///
+/// # Errors
+/// The target does not answer, or DM's user may not read its accounts although `inherited` has some.
+pub async fn survey_target(
+    migration: &Migration,
+    mut inherited: Vec<Restriction>,
+) -> Result<(Vec<Restriction>, Vec<Finding>)> {
+    let mut target = migration.connect_target().await?;
+    let state = State::read(&mut target, &inherited, &[]).await?;
+    inherited.retain(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
+    inherited.extend([Restriction::ReadOnly, Restriction::SuperReadOnly]);
+    // An event may be hidden from DM's user, or not be scheduled in spite of its status.
+    inherited.retain(|it| match it {
+        Restriction::DisabledEvent { .. } => true,
+        Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => {
+            state.needs(Change::Lift, it)
+        }
+    });
+    let mut logins = Vec::new();
+    if locked_accounts(&inherited).next().is_some() {
+        logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
+    }
+    let grants = target.grants().await?;
+    let user = User::read(&mut target, migration.target_address(), grants).await?;
+    let needs: Vec<Need<'_>> = inherited.iter().flat_map(|it| user.needs(it, &logins)).collect();
+    let finding = user.finding(&user.missing(needs), "the target".to_owned(), "let the application write".to_owned());
+    Ok((inherited, Vec::from_iter(finding)))
+}
+
+fn has_account(census: &Census, name: &str) -> bool {
+    census.logins().iter().any(|it| it.class != Class::System && it.has_name(name))
+}
+
+/// DM's own sessions have a default database only briefly, unless the server is also the target. So a session of DM's user
+/// counts only if it lasts.
+async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<Session>> {
+    let is_own = |it: &Session| {
+        it.uses(&census.footprint) && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
+    };
+    let mut sessions = activity::sessions(server).await?;
+    let is_application = |it: &Session| it.writers(census.logins()).iter().any(|it| it.class == Class::Application);
+    let doubtful = sessions.iter_mut().filter(|it| it.uses(&census.footprint) && !is_application(it)).collect();
+    activity::identify(server, doubtful).await?;
+    if census.is_target {
+        sessions.retain(|it| !is_own(it));
+    } else if sessions.iter().any(is_own) {
+        sleep(activity::PATIENCE).await;
+        let later = activity::sessions(server).await?;
+        sessions.retain(|it| !is_own(it) || later.iter().any(|later| later.id == it.id));
+    }
+    Ok(sessions)
+}
+
+/// What would fail the block of any kind, and does not pass by itself.
+async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
+    let id = || source.id().clone();
+    let mut problems = Vec::from_iter((!server.facts().log_bin).then(|| Problem::NoBinlog { id: id() }));
+    // Mere lag is normal while the application writes.
+    let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
+    problems.extend(stuck.map(|lag| Problem::Lagging { id: id(), lag }));
+    let prepared = activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
+    problems.extend(activity::await_end(migration, source, server, prepared).await?);
+    Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
+}

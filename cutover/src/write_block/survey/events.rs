@@ -1,0 +1,78 @@
+//! The events that every kind of block disables. Neither a lock nor `read_only` stops an administrator's event.
+
+use dm_cutover_machine::{
+    checklist::{Finding, Severity},
+    plan::Restriction,
+};
+use dm_cutover_rules::{writers::Effect, writes::Scope as _};
+use dm_mysql::inspector::Inspector;
+
+use crate::{
+    Migration, Result, Source,
+    write_block::{
+        census::{Census, Event},
+        privileges::{Need, User},
+        problem::{Problem, list},
+        query::{parse_account, quote_account},
+    },
+};
+
+pub(super) struct Events {
+    pub(super) restrictions: Vec<Restriction>,
+    pub(super) findings: Vec<Finding>,
+    /// What DM needs to determine whether other events write to migrated tables.
+    pub(super) needs: Vec<Need<'static>>,
+    /// The scheduler is on, and an enabled event may write to a migrated table.
+    pub(super) may_write: bool,
+}
+
+impl Events {
+    /// While the scheduler is off, only migrated events are disabled, and only if DM may.
+    pub(super) async fn plan(
+        migration: &Migration,
+        source: &Source,
+        server: &mut Inspector,
+        census: &Census,
+        user: &User,
+    ) -> Result<Self> {
+        let (events, are_all) = census.events(server).await?;
+        let sources = || census.source_idxs.iter().filter_map(|idx| migration.sources.get(*idx));
+        let (migrated, foreign): (Vec<&Event>, Vec<&Event>) =
+            events.iter().partition(|event| sources().any(|it| it.has_schema(&event.name.schema)));
+        let disable = |event: &Event, is_migrated| Restriction::DisabledEvent {
+            name: event.name.clone(),
+            definer: event.definer.clone(),
+            is_migrated,
+        };
+        let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
+        let mut this = Self { restrictions, findings: Vec::new(), needs: Vec::new(), may_write: false };
+        if !server.is_on("event_scheduler").await? {
+            this.restrictions.retain(|it| user.missing(user.needs(it, census.logins())).is_empty());
+            return Ok(this);
+        }
+        let id = || source.id().clone();
+        let with = |effect| {
+            let found = foreign.iter().filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
+            found.copied().collect::<Vec<_>>()
+        };
+        let (writing, opaque) = (with(Effect::MayWrite), with(Effect::Unknown));
+        this.may_write = !(migrated.is_empty() && writing.is_empty() && opaque.is_empty());
+        if migration.options.stops_others {
+            this.restrictions.extend(writing.iter().map(|it| disable(it, false)));
+        } else if !writing.is_empty() {
+            let statement = |it: &&Event| {
+                format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
+            };
+            let problem = Problem::ForeignEvents { id: id(), events: list(writing.iter().map(|it| &it.name)) };
+            let command = source.address().script(writing.iter().map(statement));
+            this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
+        }
+        this.needs.extend((!are_all).then_some(Need::ListEvents));
+        this.needs.extend((!are_all || !foreign.is_empty()).then_some(Need::ReadRoutines));
+        if !opaque.is_empty() {
+            let problem = Problem::OpaqueEvents { id: id(), events: list(opaque.iter().map(|it| &it.name)) };
+            this.findings.push(problem.to_finding(Severity::Blocks));
+        }
+        Ok(this)
+    }
+}

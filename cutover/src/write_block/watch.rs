@@ -1,0 +1,248 @@
+//! The evidence that a block holds: before the commit point, and for a while after it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_cutover_machine::{
+    CommitPoint,
+    checklist::{Finding, Severity},
+    options::BlockKind,
+    plan::WriteBlock,
+};
+use dm_cutover_rules::{
+    writers::{Class, Login, Session},
+    writes::Scope as _,
+};
+use dm_model::{Location, SourceId};
+use dm_mysql::inspector::Inspector;
+use futures::future::{join_all, try_join_all};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Failure, Migration, Result, Source,
+    write_block::{
+        activity::{self, POLL},
+        binlog::{Cursor, Write},
+        census::{Census, connect_all},
+        kill,
+        problem::Problem,
+        restriction::{Change, State, describe},
+    },
+};
+
+/// A refused login is in the process list for a moment. A session that stays this long is real.
+const LINGER: Duration = Duration::from_millis(100);
+
+/// Watches the sources of a migration for writes. It reconnects after an error, or after a call was dropped.
+pub struct Watch(Vec<Post>);
+
+/// The watch of one source.
+struct Post {
+    /// Taken out while it is in use.
+    connection: Option<Inspector>,
+    /// `None` before the mark, and after the source's late write was reported.
+    cursor: Option<Cursor>,
+    /// `None` after the commit point.
+    census: Option<Census>,
+    held: BTreeSet<u64>,
+}
+
+impl Watch {
+    /// Opens the connections and reads the accounts, so that the outage does not pay for it.
+    ///
+    /// # Errors
+    /// A server does not answer.
+    pub async fn connect(migration: &Migration) -> Result<Self> {
+        let (mut servers, mut tables) = (connect_all(migration).await?, Vec::new());
+        for (idx, (source, server)) in migration.sources.iter().zip(&mut servers).enumerate() {
+            let migrated = server.tables().await?.into_iter().filter(|it| it.is_table() && source.has_table(&it.name));
+            tables.extend(migrated.map(|it| (idx, it.name)));
+        }
+        let tables: Vec<_> = tables.iter().map(|(idx, name)| (*idx, name)).collect();
+        let censuses = Census::take(migration, &mut servers, &tables).await?;
+        let post = |(server, census)| Post {
+            connection: Some(server),
+            cursor: None,
+            census: Some(census),
+            held: BTreeSet::new(),
+        };
+        Ok(Self(servers.into_iter().zip(censuses).map(post).collect()))
+    }
+
+    /// Tolerates the connections to the only source that proxies hold. Their changes still fail the verification.
+    pub fn spare(&mut self, held: BTreeSet<u64>) {
+        if let [post] = &mut self.0[..] {
+            post.held = held;
+        }
+    }
+
+    /// Each source's server UUID and the end of its binlog. Later looks begin there.
+    ///
+    /// # Errors
+    /// A source does not answer, or writes no binlog.
+    pub async fn mark(&mut self, migration: &Migration) -> Result<BTreeMap<SourceId, (String, Location)>> {
+        migration.say("the end of the sources' binlogs");
+        let marks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.mark(source));
+        Ok(try_join_all(marks).await?.into_iter().collect())
+    }
+
+    /// Succeeds if `blocks` are in force, no session that passes them uses migrated tables, no transaction that may have
+    /// changed such a table is open or prepared, and none has committed since [`mark`](Self::mark).
+    ///
+    /// # Errors
+    /// The first evidence to the contrary, or a source does not answer.
+    pub async fn verify(&mut self, migration: &Migration, blocks: &[WriteBlock]) -> Result<()> {
+        migration.say("the verification of the write block");
+        let posts = self.0.iter_mut().zip(&migration.sources);
+        let block = |source: &Source| blocks.iter().find(|it| it.source == *source.id());
+        try_join_all(posts.map(|(post, source)| post.verify(migration, source, block(source)))).await.map(drop)
+    }
+
+    /// A watch from the commit point on. It connects at its first look.
+    ///
+    /// # Errors
+    /// None so far.
+    pub async fn resume(migration: &Migration, point: &CommitPoint) -> Result<Self> {
+        let cursor = |source: &Source| {
+            let (server_uuid, location) = point.sources.get(source.id())?.clone();
+            Some(Cursor::at_commit_point(server_uuid, location))
+        };
+        let post = |source| Post { connection: None, cursor: cursor(source), census: None, held: BTreeSet::new() };
+        Ok(Self(migration.sources.iter().map(post).collect()))
+    }
+
+    /// The first write to each former source that is not the reverse task's, once. A binlog that cannot be followed any
+    /// more is reported once, too.
+    ///
+    /// # Errors
+    /// A source does not answer, and the others have nothing to report. The next call continues where this one began.
+    pub async fn late_writes(&mut self, migration: &Migration) -> Result<Vec<Finding>> {
+        let looks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.late_write(source));
+        let (looks, mut findings, mut failure) = (join_all(looks).await, Vec::new(), None);
+        for (post, look) in self.0.iter_mut().zip(looks) {
+            match look {
+                Ok(None) => {}
+                Ok(Some(finding)) => {
+                    (post.cursor, post.connection) = (None, None);
+                    findings.push(finding);
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.filter(|_| findings.is_empty()).map_or(Ok(findings), Err)
+    }
+}
+
+impl Post {
+    async fn mark(&mut self, source: &Source) -> Result<(SourceId, (String, Location))> {
+        let mut server = self.take_connection(source).await?;
+        let cursor = self.cursor.insert(Cursor::at_end(source, &mut server).await?);
+        self.connection = Some(server);
+        Ok((source.id().clone(), (cursor.server_uuid.clone(), cursor.location.clone())))
+    }
+
+    async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
+        let (id, mut server) = (source.id().clone(), self.take_connection(source).await?);
+        let (Some(cursor), Some(census), Some(block)) = (&mut self.cursor, &self.census, block) else {
+            return Err(Problem::Lifted { id, restriction: "it was never imposed".to_owned() }.into());
+        };
+        let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
+        if let Some(lifted) = block.restrictions.iter().find(|it| state.needs(Change::Impose, it)) {
+            return Err(Problem::Lifted { id, restriction: describe(lifted) }.into());
+        }
+        // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
+        let mut open = activity::transactions(&mut server).await?;
+        let sessions = activity::sessions(&mut server).await?;
+        open.retain(|transaction| match sessions.iter().find(|it| Some(it.id) == transaction.session) {
+            Some(session) if session.is_ending() => transaction.is_prepared,
+            Some(session) => transaction.has_changes && may_write(census, session),
+            None => transaction.is_prepared || (transaction.has_changes && transaction.session.is_some()),
+        });
+        if let Some(problem) = activity::await_end(migration, source, &mut server, open).await? {
+            return Err(problem.into());
+        }
+        if block.kind != BlockKind::External {
+            let is_intruder = |it: &Session| !self.held.contains(&it.id) && passes(census, block, &state, it);
+            require_no_intruder(source, &mut server, sessions, is_intruder).await?;
+        } else if let Some(lag) = server.replica_lag().await? {
+            return Err(Problem::Lagging { id, lag }.into());
+        }
+        // A write stays ahead of the cursor, so that a repeated call fails again.
+        let marked = cursor.location.clone();
+        if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
+            cursor.location = marked;
+            return Err(Problem::Written { id, what, position }.into());
+        }
+        self.connection = Some(server);
+        Ok(())
+    }
+
+    async fn late_write(&mut self, source: &Source) -> Result<Option<Finding>> {
+        if self.cursor.is_none() {
+            return Ok(None);
+        }
+        let mut server = self.take_connection(source).await?;
+        let Some(cursor) = &mut self.cursor else { return Ok(None) };
+        let before = cursor.location.clone();
+        let finding = match cursor.look(source, &mut server).await? {
+            Ok(None) => None,
+            Ok(Some(Write { what, position })) => {
+                // The caller may drop the look at all sources before it has this finding.
+                cursor.location = before;
+                Some(Problem::WrittenLate { id: source.id().clone(), what, position }.to_finding(Severity::Fatal))
+            }
+            Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
+        };
+        self.connection = Some(server);
+        Ok(finding)
+    }
+
+    async fn take_connection(&mut self, source: &Source) -> Result<Inspector> {
+        match self.connection.take() {
+            Some(server) => Ok(server),
+            None => Ok(source.connect().await?),
+        }
+    }
+}
+
+/// A session of an unknown account may. Where the source is also the target, DM's own sessions write to the target.
+fn may_write(census: &Census, session: &Session) -> bool {
+    let logins = session.candidates(census.logins(), |it| &it.account);
+    logins.is_empty() || logins.iter().any(|it| it.writes && !(census.is_target && it.class == Class::Own))
+}
+
+/// Whether the session could write to a migrated table, and either uses one or should have been ended. DM's own sessions
+/// cannot be told from an application's that shares its user; only transactions and the binlog reveal that one.
+fn passes(census: &Census, block: &WriteBlock, state: &State, session: &Session) -> bool {
+    let is_stopped = |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
+    let is_suspect = |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
+    if session.is_orphan(census.logins(), &census.footprint) {
+        return !state.is_super_read_only();
+    }
+    session.is_client()
+        && session
+            .writers(census.logins())
+            .into_iter()
+            .any(|it| it.class != Class::Own && !is_stopped(it) && is_suspect(it))
+}
+
+async fn require_no_intruder(
+    source: &Source,
+    server: &mut Inspector,
+    mut sessions: Vec<Session>,
+    is_intruder: impl Fn(&Session) -> bool,
+) -> Result<()> {
+    let start = Instant::now();
+    sessions.retain(is_intruder);
+    while !sessions.is_empty() {
+        if start.elapsed() >= LINGER {
+            return Err(Failure(vec![kill::intruders(source, server.facts(), &Vec::from_iter(&sessions))]));
+        }
+        sleep(POLL).await;
+        let now = activity::sessions(server).await?;
+        sessions.retain(|it| now.iter().any(|now| now.id == it.id && now.is_client()));
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The checklist's item Statements. It goes into the Raft log and to viewers, so it has causes and counts, and no statement.
+
+use std::time::{Duration, Instant};
+
+use dm_cutover::{Inventory, Migration, proof::TaskStatus};
+use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+use dm_model::{
+    error::{Class, Code, Coded, Level, Scope},
+    shell_word,
+};
+use dm_statement::verdict::{Count, Effect, Report};
+
+use crate::{
+    Job, Proxied, Request, Throttles,
+    message::{coverage, plural},
+};
+
+/// A person waits for the dry run. The statements with the most calls come first.
+const TIME_LIMIT: Duration = Duration::from_secs(15);
+/// `check-statements` lists all gaps.
+const MAX_GAPS: usize = 3;
+
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error("{0}")]
+    Found(String),
+    #[error("{0}")]
+    NotChecked(String),
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Found(_) => {
+                (61700, "`dmctl check-statements TASK` shows the statements, and the fix for each cause.")
+            }
+            Self::NotChecked(_) => (61701, "Run `dmctl check-statements TASK --log FILE` with a log of the source."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// Checks the statements now, with the log of the task's `last` job if it had one. If this check fails, runs out
+/// of time, or compares less than that job did, the findings of that job still count.
+pub async fn checklist_item(
+    migration: &Migration,
+    inventory: &Inventory,
+    status: &impl TaskStatus,
+    throttles: Throttles,
+    proxied: Proxied,
+    last: Option<&Job>,
+) -> Item {
+    let request =
+        Request { workload: last.and_then(|job| job.log.as_deref()), proxied, time_limit: TIME_LIMIT, throttles };
+    let began = Instant::now();
+    let (mut report, errors) = match Box::pin(crate::check(migration, inventory, status, request)).await {
+        Ok(report) => (report, Vec::new()),
+        Err(failure) => (Report::default(), failure.0),
+    };
+    if let Some(Ok((earlier, _))) = last.and_then(|job| job.outcome.get())
+        && (began.elapsed() >= TIME_LIMIT || !errors.is_empty() || report.compared.n_kinds < earlier.compared.n_kinds)
+    {
+        inherit(&mut report, earlier);
+    }
+    let found = report.findings.iter().map(|it| {
+        let severity = match it.cause.effect {
+            Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
+            Effect::FullScan => Severity::Warning,
+        };
+        let finding = Finding::new(severity, &Problem::Found(with_calls(&it.cause.text, it.count)));
+        Finding { fix: it.cause.fix.clone(), ..finding }
+            .with_command(migration.target_address().script(it.cause.commands.clone()))
+    });
+    let command = format!("dmctl check-statements {}", shell_word(migration.task.as_str()));
+    let gaps = report.gaps.iter().take(MAX_GAPS).map(|it| Finding {
+        fix: it.remedy.replace("with --log", &format!("with `{command} --log FILE`")),
+        ..Finding::new(Severity::NotChecked, &Problem::NotChecked(with_calls(&it.reason, it.count)))
+    });
+    let errors = errors.into_iter().map(|it| Finding { severity: Severity::NotChecked, ..it });
+    let findings: Vec<_> = found.chain(gaps).chain(errors).collect();
+    let mut summary = coverage(&report);
+    if !findings.is_empty() && report.total.n_kinds > 0 {
+        summary += &format!(" `{command}` shows examples.");
+    }
+    Item::new(Topic::Statements, summary, findings)
+}
+
+/// Adds the findings of `earlier` that an incomplete check has not reached.
+fn inherit(report: &mut Report, earlier: &Report) {
+    for mut finding in earlier.findings.iter().cloned() {
+        if report.findings.iter().all(|it| it.cause.text != finding.cause.text) {
+            finding.cause.fix += " This finding is from the last `dmctl check-statements`; repeat that after the fix.";
+            report.findings.push(finding);
+        }
+    }
+}
+
+fn with_calls(text: &str, count: Count) -> String {
+    if count.n_calls == 0 { text.to_owned() } else { format!("{text}; {}", plural(count.n_calls, "call")) }
+}

@@ -1,0 +1,127 @@
+//! Checks an application's statements against the target of a task, while the application writes (ADR 78).
+//!
+//! `dm-statement` decides what may be sent to a server, and what the answers mean. [`check`] only asks the servers. It
+//! writes nothing, and neither logs a statement nor puts one into an error.
+//!
+//! The leader keeps each task's last [`Job`], for `dmctl check-statements` and the checklist's item Statements. Logs and
+//! reports have values of the application, so they exist only in the leader's memory. A new leader has none.
+
+mod catalog;
+mod digests;
+mod item;
+mod job;
+mod message;
+mod run;
+mod session;
+mod trial;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_config::task::throttle::Throttle;
+use dm_cutover::{Inventory, Migration, Result, proof::TaskStatus};
+use dm_model::SourceId;
+use dm_statement::verdict::{Report, Tally, Unchecked};
+use dm_workload::Workload;
+use tokio::time::Instant;
+
+use self::run::Run;
+pub use self::{
+    item::checklist_item,
+    job::{Job, Jobs, Throttles, decode_log, decode_proxied},
+    message::Detail,
+};
+
+const MAX_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);
+
+/// What to check, and within which limits.
+pub struct Request<'a> {
+    /// From a log. It is checked against each source that has its tables.
+    pub workload: Option<&'a Workload>,
+    /// Used without a log. If they have no statement on the task's tables, each source's `performance_schema` is read.
+    pub proxied: Proxied,
+    /// The kinds with the most calls come first, and what remains at the limit is a gap. At most a day.
+    pub time_limit: Duration,
+    /// The check reads at the rates of validation, and backs off like the copy. A missing source has the defaults.
+    pub throttles: BTreeMap<SourceId, Throttle>,
+}
+
+/// What the task's proxies have recorded.
+#[derive(Debug, Default)]
+pub struct Proxied {
+    pub workload: Workload,
+    /// The names of those that have contributed to it.
+    pub names: Vec<String>,
+    /// The names of those that have not answered.
+    pub silent: Vec<String>,
+}
+
+/// Reports its progress through [`Migration::say`]. Dropping the future kills the statement that is running.
+///
+/// # Errors
+/// A server cannot be reached. A missing privilege is a gap of the report.
+pub async fn check(
+    migration: &Migration,
+    inventory: &Inventory,
+    cluster: &impl TaskStatus,
+    request: Request<'_>,
+) -> Result<Report> {
+    let Proxied { workload, names, .. } = &request.proxied;
+    if request.workload.is_none() && !names.is_empty() {
+        let proxied = Some((workload, format!("dm-proxy {}", names.join(", "))));
+        let (report, uses_task) = check_workload(migration, inventory, cluster, &request, proxied).await?;
+        if uses_task {
+            return Ok(report);
+        }
+    }
+    let log = request.workload.map(|it| (it, "the last --log file".to_owned()));
+    Ok(check_workload(migration, inventory, cluster, &request, log).await?.0)
+}
+
+/// `given` is a workload and its origin; `None` stands for `performance_schema`. Also returns whether it uses the
+/// task's tables.
+async fn check_workload(
+    migration: &Migration,
+    inventory: &Inventory,
+    cluster: &impl TaskStatus,
+    request: &Request<'_>,
+    given: Option<(&Workload, String)>,
+) -> Result<(Report, bool)> {
+    let (began, mut tally, mut origins, mut uses_task) = (Instant::now(), Tally::default(), Vec::new(), false);
+    for name in request.proxied.silent.iter().filter(|_| request.workload.is_none()) {
+        tally.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
+    }
+    if let Some((workload, origin)) = &given {
+        origins.push(origin.clone());
+        add_omitted(workload, &mut tally);
+    }
+    for (source_idx, source) in migration.sources.iter().enumerate() {
+        let share = (source_idx + 1) as f64 / migration.sources.len() as f64;
+        let deadline = began + request.time_limit.min(MAX_TIME_LIMIT).mul_f64(share);
+        let mut server = source.connect().await?;
+        let recorded;
+        let workload = if let Some((workload, _)) = given {
+            workload
+        } else {
+            origins.push(format!("the performance_schema of source {}", source.id()));
+            recorded = digests::read(source, &mut server, &mut tally).await?;
+            add_omitted(&recorded, &mut tally);
+            &recorded
+        };
+        let settings = request.throttles.get(source.id()).cloned().unwrap_or_default();
+        let (settings, throttle) =
+            (Throttle { copy: settings.validation, ..settings }, dm_throttle::Throttle::default());
+        let run = Run { migration, source_idx, server, cluster, deadline };
+        tokio::select! {
+            biased;
+            never = Box::pin(throttle.enforce(&settings, Some(&source.config.from), &migration.target, drop)) => match never {},
+            result = Box::pin(run.check(inventory, workload, &throttle.copy, &mut tally)) => uses_task |= result?,
+        }
+    }
+    Ok((tally.into_report(origins), uses_task))
+}
+
+fn add_omitted(workload: &Workload, tally: &mut Tally) {
+    if workload.n_omitted_calls() > 0 {
+        tally.add_gap(Unchecked::TooManyKinds, workload.n_omitted_calls());
+    }
+}

@@ -1,0 +1,110 @@
+//! A [`Job`] as dmctl and the console get it.
+
+use dm_cutover::Address;
+use dm_proto::pb;
+use dm_statement::verdict::{Count, Effect, Report, Statement, Verdict};
+
+use crate::Job;
+
+/// How much of a report a caller may see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// Not even the statements with `?`, because an application can put data into an alias.
+    Causes,
+    Statements,
+}
+
+impl Job {
+    /// The progress, the error or the report.
+    pub fn to_message(&self, detail: Detail) -> pb::StatementCheck {
+        let brief = |state: &str, summary| pb::StatementCheck { state: state.into(), summary, ..Default::default() };
+        // A job sets its outcome before it cancels itself, so this must be read first.
+        let has_ended = self.cancel.is_cancelled();
+        let message = match self.outcome.get() {
+            Some(Ok((report, target))) => of_report(report, target, detail),
+            Some(Err(error)) => brief("failed", error.clone()),
+            None if has_ended => brief("failed", "the check was stopped before it had a result".into()),
+            None => brief("running", self.progress.borrow().clone()),
+        };
+        pb::StatementCheck { id: self.id, began_at: self.began_at.0, ..message }
+    }
+}
+
+/// The evidence of a report in one sentence.
+pub(crate) fn coverage(report: &Report) -> String {
+    if report.total.n_kinds == 0 {
+        return "No statement of the application was checked.".to_owned();
+    }
+    format!(
+        "Checked {}% of {} from {}; compared the answers of {} of {} of statement.",
+        report.checked_percent(),
+        plural(report.total.n_calls, "call"),
+        report.origins.join(" and "),
+        report.compared.n_kinds,
+        plural(report.total.n_kinds, "kind"),
+    )
+}
+
+pub(crate) fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::StatementCheck {
+    let shown = |statements: &[Statement]| match detail {
+        Detail::Causes => Vec::new(),
+        Detail::Statements => statements.iter().map(kind).collect(),
+    };
+    let findings = report.findings.iter().map(|it| pb::StatementGroup {
+        effect: effect(it.cause.effect).into(),
+        msg: it.cause.text.clone(),
+        fix: it.cause.fix.clone(),
+        sql: it.cause.commands.clone(),
+        command: target.script(it.cause.commands.clone()),
+        count: Some(count(it.count)),
+        statements: shown(&it.statements),
+    });
+    let gaps = report.gaps.iter().map(|it| pb::StatementGroup {
+        effect: "not checked".into(),
+        msg: it.reason.clone(),
+        fix: it.remedy.clone(),
+        count: Some(count(it.count)),
+        statements: shown(&it.statements),
+        ..Default::default()
+    });
+    let (state, verdict) = match report.verdict() {
+        Verdict::Ok => ("ok", "No findings.".to_owned()),
+        Verdict::Findings => ("findings", plural(report.findings.len() as u64, "finding") + "."),
+        Verdict::NotChecked if report.checked.n_kinds == 0 => ("not checked", "No verdict.".to_owned()),
+        Verdict::NotChecked => ("not checked", "No findings, but a part was not checked.".to_owned()),
+    };
+    pb::StatementCheck {
+        state: state.into(),
+        summary: format!("{verdict} {}", coverage(report)),
+        origins: report.origins.clone(),
+        total: Some(count(report.total)),
+        checked: Some(count(report.checked)),
+        compared: Some(count(report.compared)),
+        checked_percent: report.checked_percent(),
+        findings: findings.collect(),
+        gaps: gaps.collect(),
+        ..Default::default()
+    }
+}
+
+fn effect(effect: Effect) -> &'static str {
+    match effect {
+        Effect::Refused => "refused",
+        Effect::DifferentAnswer => "different answer",
+        Effect::FullScan => "full scan",
+        Effect::Schema => "schema",
+    }
+}
+
+fn count(Count { n_kinds, n_calls }: Count) -> pb::StatementCount {
+    pb::StatementCount { kinds: n_kinds, calls: n_calls }
+}
+
+fn kind(statement: &Statement) -> pb::StatementKind {
+    let Statement { database, text, n_calls, example } = statement.clone();
+    pb::StatementKind { database, text, calls: n_calls, example: example.sql, observation: example.observation }
+}

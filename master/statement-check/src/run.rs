@@ -1,0 +1,229 @@
+//! Checks a workload against one source and the target: tries each sample once, and repeats those whose answers differ
+//! after replication has caught up.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_cutover::{
+    Inventory, Migration, Result, checklist,
+    proof::{TaskStatus, wait_until_applied},
+};
+use dm_model::{Location, Product};
+use dm_mysql::{ServerFacts, inspector::Inspector};
+use dm_statement::{
+    Analysis, PlainRead, Reason, Side,
+    verdict::{Example, Outcome, Statement, Tally, Target, Unchecked, answer::Evidence, uuid},
+};
+use dm_throttle::Limiter;
+use dm_workload::{Form, Workload};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::{
+    catalog::Catalog,
+    session::Session,
+    trial::{Servers, Trial},
+};
+
+/// Under writes, a difference must survive this many rounds. A value that flips at random between two states, which is
+/// the worst case, does so with a probability of 2 / 4^12.
+const N_ROUNDS: usize = 12;
+const N_QUIET_ROUNDS: usize = 3;
+/// Spreads the rounds over more time than a commit takes.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// Differences are confirmed this often, so that the time limit takes only the rarest statements.
+const CONFIRM_EVERY: Duration = Duration::from_secs(3);
+/// A target that is further behind is not compared.
+const MAX_LAG: Duration = Duration::from_secs(30);
+
+pub(crate) struct Run<'a, S> {
+    pub(crate) migration: &'a Migration,
+    pub(crate) source_idx: usize,
+    /// In the source.
+    pub(crate) server: Inspector,
+    pub(crate) cluster: &'a S,
+    pub(crate) deadline: Instant,
+}
+
+impl<S: TaskStatus> Run<'_, S> {
+    /// Returns whether any statement [uses the task](uses_task).
+    pub(crate) async fn check(
+        mut self,
+        inventory: &Inventory,
+        workload: &Workload,
+        limiter: &Limiter,
+        tally: &mut Tally,
+    ) -> Result<bool> {
+        let (migration, source) = (self.migration, &self.migration.sources[self.source_idx]);
+        migration.say(format!("the analysis of the statements of source {}", source.id()));
+        let mut target = migration.connect_target().await?;
+        let catalog =
+            Arc::new(Catalog::read(inventory, (self.source_idx, source), &mut self.server, &mut target).await?);
+        let tables = Vec::from_iter(catalog.pairs.values());
+        let is_new = has_uuid(target.facts()) && !has_uuid(self.server.facts());
+        if let Some(cause) = if is_new { uuid::type_is_new(&tables) } else { uuid::type_is_lost(&tables) } {
+            tally.add_cause(cause);
+        }
+        let mut trials = self.analyze(workload, &catalog).await;
+        if trials.is_empty() {
+            return Ok(false);
+        }
+        let collations = tables.iter().flat_map(|it| it.collations()).collect();
+        let known: Vec<String> = target.query("SELECT collation_name FROM information_schema.collations").await?;
+        let settings = checklist::session_differences(&mut self.server, &mut target, collations).await?;
+        let mut servers = Servers {
+            source: Session::new(&source.config.from, Side::Source),
+            target: Session::new(&migration.target, Side::Target),
+            catalog: &catalog,
+            differences: &Target { settings, collations: known.into_iter().collect() },
+            limiter,
+        };
+        let deadline = self.deadline;
+        let tried = Box::pin(self.try_all(&mut trials, &mut servers, target.facts().product()));
+        timeout_at(deadline, tried).await.unwrap_or(Ok(()))?;
+        for (sql, refusal) in &servers.target.refused_settings {
+            if !servers.source.refused_settings.contains_key(sql) {
+                tally.add_cause(refusal.of_setting(sql));
+            }
+        }
+        add_outcomes(&trials, tally);
+        Ok(trials.iter().filter_map(|it| it.1.as_ref()).any(uses_task))
+    }
+
+    /// The samples that concern the task. Those that the time did not suffice for have no analysis.
+    async fn analyze<'w>(&self, workload: &'w Workload, catalog: &Arc<Catalog>) -> Vec<(Trial<'w>, Option<Analysis>)> {
+        let (kinds, mut trials) = (workload.kinds(), Vec::new());
+        let mut analyses = Arc::clone(catalog).analyze(kinds.iter().copied().cloned().collect());
+        let (deadline, mut is_late) = (Instant::now() + self.remaining() / 2, false);
+        for kind in kinds {
+            for sample in &kind.samples {
+                let analysis = if is_late { None } else { timeout_at(deadline, analyses.recv()).await.ok().flatten() };
+                is_late = analysis.is_none();
+                if !matches!(analysis, Some(Analysis::Irrelevant)) {
+                    trials.push((Trial::new(kind, sample), analysis));
+                }
+            }
+        }
+        trials
+    }
+
+    async fn try_all(
+        &mut self,
+        trials: &mut [(Trial<'_>, Option<Analysis>)],
+        servers: &mut Servers<'_>,
+        target: Product,
+    ) -> Result<()> {
+        // Before that, two empty answers would prove nothing.
+        let is_current = self.catch_up().await?.is_some();
+        let (n_trials, mut suspects, mut confirmed_at) = (trials.len(), Vec::new(), Instant::now());
+        for (trial_idx, (trial, analysis)) in trials.iter_mut().enumerate() {
+            self.migration.say(format!("the check of statement {} of {n_trials}", trial_idx + 1));
+            match &*analysis {
+                None | Some(Analysis::Irrelevant) => {}
+                Some(Analysis::Unchecked(reason)) => trial.close(Unchecked::Unproven(reason.clone())),
+                Some(Analysis::Prepare(statement)) if target == Product::TiDb && !statement.is_inert_on_tidb() => {
+                    trial.close(Unchecked::EvaluatedByTiDb);
+                }
+                Some(Analysis::Prepare(statement)) => {
+                    trial.prepare(statement, servers).await?;
+                    trial.close(match trial.sample.form {
+                        _ if !statement.is_select() || statement.tables().is_empty() => Outcome::Accepted,
+                        Form::Complete => Unchecked::NoPlainRead.into(),
+                        Form::Digest | Form::Truncated => Unchecked::NoValues.into(),
+                    });
+                }
+                Some(Analysis::Read(read)) => {
+                    trial.prepare(read.statement(), servers).await?;
+                    if !is_current {
+                        trial.close(Unchecked::NotCaughtUp);
+                    }
+                    if trial.outcome.is_none() {
+                        trial.compare_plans(read, servers).await?;
+                        if read.statement().tables().iter().any(|it| servers.catalog.is_shard(it)) {
+                            trial.close(Unchecked::Merged);
+                        } else {
+                            trial.read(read, servers).await?;
+                        }
+                    }
+                    suspects.extend(trial.outcome.is_none().then_some((trial, read)));
+                }
+            }
+            if confirmed_at.elapsed() >= CONFIRM_EVERY {
+                self.confirm(std::mem::take(&mut suspects), servers).await?;
+                confirmed_at = Instant::now();
+            }
+        }
+        self.confirm(suspects, servers).await
+    }
+
+    /// Closes the trials. In each round the target first applies what the source had at its previous answer.
+    async fn confirm(
+        &mut self,
+        mut suspects: Vec<(&mut Trial<'_>, &PlainRead)>,
+        servers: &mut Servers<'_>,
+    ) -> Result<()> {
+        // The target's first answer may have been stale.
+        suspects.iter_mut().for_each(|(trial, _)| trial.evidence = Evidence::default());
+        let mut first_end = None;
+        for round in 0..N_ROUNDS {
+            suspects.retain(|(trial, _)| trial.outcome.is_none());
+            if suspects.is_empty() {
+                break;
+            }
+            let Some(end) = self.catch_up().await? else {
+                suspects.iter_mut().for_each(|(trial, _)| trial.close(Unchecked::NotCaughtUp));
+                break;
+            };
+            // A source without writes needs only a few rounds: a commit is in the binlog just before it is visible.
+            if *first_end.get_or_insert_with(|| end.position.clone()) == end.position && round >= N_QUIET_ROUNDS {
+                break;
+            }
+            for (trial, read) in &mut suspects {
+                trial.read(read, servers).await?;
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+        suspects.into_iter().for_each(|(trial, read)| trial.conclude(read, servers));
+        Ok(())
+    }
+
+    /// Waits until the target has what the source has now, and returns that location. `None` if it does not get there.
+    async fn catch_up(&mut self) -> Result<Option<Location>> {
+        let source = &self.migration.sources[self.source_idx];
+        self.migration.say(format!("the replication of source {}", source.id()));
+        let end = if source.is_replicated() { self.server.binlog_end().await? } else { None };
+        let Some(end) = end else { return Ok(None) };
+        let waited = timeout(MAX_LAG.min(self.remaining() / 2), wait_until_applied(source, &end, self.cluster)).await;
+        Ok((waited == Ok(true)).then_some(end))
+    }
+
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+fn has_uuid(server: &ServerFacts) -> bool {
+    server.product() == Product::MariaDb && server.is_at_least(10, 7)
+}
+
+fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
+    for of_kind in trials.chunk_by(|(one, _), (other, _)| std::ptr::eq(one.kind, other.kind)) {
+        let (kind, mut outcomes) = (of_kind[0].0.kind, Vec::new());
+        for (trial, _) in of_kind {
+            let outcome = trial.outcome.clone().unwrap_or((Unchecked::OutOfTime.into(), String::new()));
+            for (outcome, observation) in trial.full_scan.clone().into_iter().chain([outcome]) {
+                outcomes.push((outcome, Example { sql: trial.sample.sql.reveal().to_owned(), observation }));
+            }
+        }
+        let (database, text) = (kind.database.clone(), kind.pattern.clone());
+        tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
+    }
+}
+
+/// False for what drivers and health checks send, such as `SELECT 1`.
+fn uses_task(analysis: &Analysis) -> bool {
+    match analysis {
+        Analysis::Read(read) => !read.statement().tables().is_empty(),
+        Analysis::Prepare(statement) => !statement.tables().is_empty(),
+        Analysis::Unchecked(reason) => matches!(reason, Reason::Routine(_) | Reason::NotInTarget(_) | Reason::View(_)),
+        Analysis::Irrelevant => false,
+    }
+}

@@ -1,0 +1,158 @@
+//! Tries one sample on the source and the target, and collects the outcomes.
+
+use dm_mysql::Result;
+use dm_statement::{
+    Certainty, PlainRead, Preparable,
+    verdict::{
+        Diagnosis, Outcome, Refusal, Target, Unchecked,
+        answer::{Answer, Aspect, Comparison, Evidence},
+        plan,
+    },
+};
+use dm_throttle::Limiter;
+use dm_workload::{Kind, Sample};
+
+use crate::{
+    catalog::Catalog,
+    session::{MAX_ROWS, Reply, Session},
+};
+
+const ROWS_EXAMINED: &str = "SHOW SESSION STATUS LIKE 'Handler_read%'";
+
+/// The sessions in both servers, and what is known about them.
+pub(crate) struct Servers<'a> {
+    pub(crate) source: Session,
+    pub(crate) target: Session,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) differences: &'a Target,
+    pub(crate) limiter: &'a Limiter,
+}
+
+/// The check of one sample.
+pub(crate) struct Trial<'a> {
+    pub(crate) kind: &'a Kind,
+    pub(crate) sample: &'a Sample,
+    /// With its observation. `None` while it is open.
+    pub(crate) outcome: Option<(Outcome, String)>,
+    pub(crate) full_scan: Option<(Outcome, String)>,
+    pub(crate) evidence: Evidence,
+    /// The target's last error during execution.
+    error: Option<Refusal>,
+}
+
+impl<'a> Trial<'a> {
+    pub(crate) fn new(kind: &'a Kind, sample: &'a Sample) -> Self {
+        Self { kind, sample, outcome: None, full_scan: None, evidence: Evidence::default(), error: None }
+    }
+
+    /// Has no effect if the trial has an outcome.
+    pub(crate) fn close(&mut self, outcome: impl Into<Outcome>) {
+        self.outcome.get_or_insert((outcome.into(), String::new()));
+    }
+
+    /// Closes the trial if the target refuses the statement.
+    pub(crate) async fn prepare(&mut self, statement: &Preparable, servers: &mut Servers<'_>) -> Result<()> {
+        self.begin(servers).await;
+        let Err(refusal) = servers.target.prepare(statement).await? else { return Ok(()) };
+        let own = servers.source.prepare(statement).await?.err();
+        let outcome = self.diagnosis(statement, servers).refusal(&refusal, own.as_ref());
+        self.outcome = Some((outcome, refusal.observation()));
+        Ok(())
+    }
+
+    pub(crate) async fn compare_plans(&mut self, read: &PlainRead, servers: &mut Servers<'_>) -> Result<()> {
+        self.begin(servers).await;
+        let (source, target) = tokio::try_join!(servers.source.explain(read), servers.target.explain(read))?;
+        let aliases = read.statement().aliases().iter();
+        let tables = aliases.filter_map(|(alias, table)| Some((alias.to_lowercase(), servers.catalog.pair(table)?)));
+        self.full_scan =
+            plan::full_scan(&source, &target, &tables.collect()).map(|(it, seen)| (Outcome::Found(it), seen));
+        Ok(())
+    }
+
+    /// Adds an answer of the target and a later one of the source. Closes the trial if they agree, or one is missing.
+    pub(crate) async fn read(&mut self, read: &PlainRead, servers: &mut Servers<'_>) -> Result<()> {
+        self.begin(servers).await;
+        let target = match answer(&mut servers.target, read, &Limiter::default()).await? {
+            Ok(answer) => answer,
+            Err(refusal) => {
+                if let Some(obstacle) = refusal.obstacle() {
+                    self.outcome = Some((obstacle.into(), format!("in the target, {}", refusal.observation())));
+                    return Ok(());
+                }
+                Answer::default().with(Aspect::Error, self.error.insert(refusal).number.into())
+            }
+        };
+        match answer(&mut servers.source, read, servers.limiter).await? {
+            Ok(source) => {
+                self.evidence.add(source, target);
+                if self.evidence.compare() == Comparison::Equal {
+                    self.close(if read.answer().certainty == Certainty::Nothing {
+                        Outcome::Accepted
+                    } else {
+                        Outcome::Equal
+                    });
+                }
+            }
+            Err(refusal) => {
+                let reason = refusal.obstacle().unwrap_or(Unchecked::RefusedBySource);
+                self.outcome = Some((reason.into(), format!("in the source, {}", refusal.observation())));
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes an open trial by its evidence.
+    pub(crate) fn conclude(&mut self, read: &PlainRead, servers: &Servers<'_>) {
+        let Comparison::Differs(difference) = self.evidence.compare() else { return self.close(Unchecked::Unstable) };
+        let diagnosis = self.diagnosis(read.statement(), servers);
+        self.outcome.get_or_insert(match self.error.as_ref().filter(|_| difference.aspect == Aspect::Error) {
+            Some(refusal) => (diagnosis.refusal(refusal, None), refusal.observation()),
+            None => (diagnosis.difference(&difference), difference.observation),
+        });
+    }
+
+    async fn begin(&self, servers: &mut Servers<'_>) {
+        servers.limiter.pacer().admit(1, 0).await;
+        servers.source.adopt(&self.sample.settings);
+        servers.target.adopt(&self.sample.settings);
+    }
+
+    fn diagnosis<'b>(&self, statement: &'b Preparable, servers: &Servers<'b>) -> Diagnosis<'b>
+    where
+        'a: 'b,
+    {
+        let own = &self.sample.settings;
+        let own =
+            [("sql_mode", own.sql_mode()), ("time_zone", own.time_zone()), ("collation_connection", own.collation())];
+        Diagnosis {
+            text: &self.kind.pattern,
+            names: statement.names(),
+            tables: statement.tables().iter().filter_map(|it| servers.catalog.pair(it)).collect(),
+            target: servers.differences,
+            own_settings: own.into_iter().filter_map(|(name, value)| value.and(Some(name))).collect(),
+        }
+    }
+}
+
+/// Charges `limiter` with the rows that the server has examined, and the bytes that it has sent.
+async fn answer(session: &mut Session, read: &PlainRead, limiter: &Limiter) -> Reply<Answer> {
+    let n_before = if limiter.is_limited() { session.sum(ROWS_EXAMINED).await?.ok() } else { None };
+    let mut reply = session.read(read).await?.map(|result| {
+        limiter.charge(0, result.size_bytes as u64);
+        Answer::new(read.answer(), result.columns, &result.rows)
+    });
+    if let Ok(answer) = &reply
+        && read.answer().certainty != Certainty::Nothing
+        && read.statement().names().contains("sql_calc_found_rows")
+    {
+        reply = session.sum("SELECT FOUND_ROWS()").await?.map(|it| answer.clone().with(Aspect::FoundRows, it));
+    }
+    if let Some(n_before) = n_before {
+        let n_rows = session.sum(ROWS_EXAMINED).await?.unwrap_or(0).saturating_sub(n_before);
+        // The counters of a killed session are lost.
+        let is_killed = reply.as_ref().is_err_and(|it| it.obstacle() == Some(Unchecked::OverLimit));
+        limiter.charge(if is_killed { n_rows.max(MAX_ROWS as u64) } else { n_rows }, 0);
+    }
+    Ok(reply)
+}

@@ -1,0 +1,89 @@
+//! The server's first packet (`Protocol::HandshakeV10`), and the capabilities that the proxy passes on.
+
+use crate::handshake::{CapabilityFlags as Flags, Plugin, fields::Fields};
+
+const PROTOCOL_VERSION: u8 = 10;
+
+/// Capabilities that change the packets of the command phase. All supported servers have them.
+const PACKET_FORMAT: Flags = Flags::CLIENT_PROTOCOL_41
+    .union(Flags::CLIENT_TRANSACTIONS)
+    .union(Flags::CLIENT_DEPRECATE_EOF)
+    .union(Flags::CLIENT_MULTI_STATEMENTS)
+    .union(Flags::CLIENT_MULTI_RESULTS)
+    .union(Flags::CLIENT_FOUND_ROWS);
+
+/// The set is fixed, so that a login does not depend on the other server being reachable.
+const SUPPORTED: Flags = PACKET_FORMAT
+    .union(Flags::CLIENT_LONG_PASSWORD)
+    .union(Flags::CLIENT_LONG_FLAG)
+    .union(Flags::CLIENT_CONNECT_WITH_DB)
+    .union(Flags::CLIENT_LOCAL_FILES)
+    .union(Flags::CLIENT_IGNORE_SPACE)
+    .union(Flags::CLIENT_INTERACTIVE)
+    .union(Flags::CLIENT_SSL)
+    .union(Flags::CLIENT_SECURE_CONNECTION)
+    .union(Flags::CLIENT_PS_MULTI_RESULTS)
+    .union(Flags::CLIENT_PLUGIN_AUTH)
+    .union(Flags::CLIENT_CONNECT_ATTRS)
+    .union(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA)
+    .union(Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS);
+
+/// A server's greeting, reduced to what the proxy supports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Greeting {
+    pub version: String,
+    pub connection_id: u32,
+    pub nonce: [u8; 20],
+    pub capabilities: Flags,
+    pub collation: u8,
+    pub status: u16,
+    pub plugin: Plugin,
+}
+
+impl Greeting {
+    /// Drops unsupported capabilities, which include all of MariaDB's extended ones.
+    pub fn decode(packet: &[u8]) -> Option<Self> {
+        let mut fields = Fields(packet.strip_prefix(&[PROTOCOL_VERSION])?);
+        let version = String::from_utf8_lossy(fields.string()).into_owned();
+        let (connection_id, head, _filler) = (fields.u32()?, fields.bytes(8)?, fields.u8()?);
+        let (low, collation, status, high) = (fields.u16()?, fields.u8()?, fields.u16()?, fields.u16()?);
+        let (_reserved, tail, _nul) = (fields.bytes(11)?, fields.bytes(12)?, fields.u8()?);
+        Some(Self {
+            version,
+            connection_id,
+            nonce: [head, tail].concat().try_into().ok()?,
+            capabilities: Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED,
+            collation,
+            status,
+            plugin: Plugin::decode(fields.string()),
+        })
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let capabilities = self.capabilities.bits().to_le_bytes();
+        let fields: &[&[u8]] = &[
+            &[PROTOCOL_VERSION],
+            self.version.as_bytes(),
+            &[0],
+            &self.connection_id.to_le_bytes(),
+            &self.nonce[..8],
+            &[0],
+            &capabilities[..2],
+            &[self.collation],
+            &self.status.to_le_bytes(),
+            &capabilities[2..],
+            &[21],
+            &[0; 10],
+            &self.nonce[8..],
+            &[0],
+            self.plugin.name().as_bytes(),
+            &[0],
+        ];
+        fields.concat()
+    }
+
+    /// The capabilities that this server lacks to continue a session which has negotiated `session`.
+    pub fn lacks(&self, session: Flags) -> Flags {
+        (session & PACKET_FORMAT) - self.capabilities
+    }
+}

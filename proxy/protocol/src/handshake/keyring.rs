@@ -1,0 +1,67 @@
+//! The passwords and hashes that a proxy knows.
+//! A session gets only the secret that its own client has proved. The user name is not enough: the server may have
+//! matched it to an anonymous account, or to an account of another host with another password.
+
+use std::collections::VecDeque;
+
+use crate::handshake::{CapabilityFlags, Proof, Response, Secret};
+
+/// Limit of each list that logins add to. The oldest entry is dropped; open sessions keep their secrets.
+const MAX_ENTRIES: usize = 4096;
+
+/// Secrets by user name. A name may have several.
+#[derive(Default)]
+pub struct Keyring {
+    configured: Vec<(Vec<u8>, Secret)>,
+    learned: VecDeque<(Vec<u8>, Secret)>,
+    stored_hashes: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The capabilities distinguish the drivers that share an account.
+    declined: VecDeque<(Vec<u8>, CapabilityFlags)>,
+}
+
+impl Keyring {
+    /// Replaces the `(user, password)` pairs of the password file.
+    pub fn set_passwords(&mut self, passwords: Vec<(String, String)>) {
+        self.configured =
+            passwords.into_iter().map(|(user, text)| (user.into(), Secret::Password(text.into()))).collect();
+    }
+
+    /// Replaces the `(user, authentication_string)` pairs of `mysql.user`. Skips the formats of other plugins.
+    pub fn set_native_hashes(&mut self, hashes: Vec<(String, String)>) {
+        let parse = |(user, hash): (String, String)| Some((user.into(), hex::decode(hash.strip_prefix('*')?).ok()?));
+        self.stored_hashes = hashes.into_iter().filter_map(parse).collect();
+    }
+
+    /// Remembers a password that a server has accepted.
+    pub fn learn(&mut self, user: &[u8], secret: Secret) {
+        remember(&mut self.learned, (user.to_vec(), secret));
+    }
+
+    /// The secret from which `proof` was computed. Prefers a password to a hash.
+    pub fn find(&self, user: &[u8], proof: &Proof) -> Option<Secret> {
+        let empty = Secret::Password(Vec::new());
+        let known = self.configured.iter().chain(&self.learned).filter(|(name, _)| name == user);
+        let password = known.map(|(_, secret)| secret).chain([&empty]).find(|secret| proof.is_of(secret));
+        let mut hashes = self.stored_hashes.iter().filter(|(name, _)| name == user);
+        password.cloned().or_else(|| hashes.find_map(|(_, stored)| proof.first_hash(stored)))
+    }
+
+    /// Records that an authenticated client failed a full authentication which only the proxy wanted.
+    pub fn decline(&mut self, login: &Response) {
+        remember(&mut self.declined, (login.user.clone(), login.capabilities));
+    }
+
+    /// Whether such a client has [declined](Self::decline). Asking it again would lock it out. A client with TLS can
+    /// always send its password, so its failure was an accident.
+    pub fn has_declined(&self, login: &Response) -> bool {
+        !login.capabilities.contains(CapabilityFlags::CLIENT_SSL)
+            && self.declined.contains(&(login.user.clone(), login.capabilities))
+    }
+}
+
+fn remember<T: PartialEq>(entries: &mut VecDeque<T>, entry: T) {
+    if !entries.contains(&entry) {
+        entries.push_front(entry);
+        entries.truncate(MAX_ENTRIES);
+    }
+}

@@ -1,0 +1,184 @@
+//! The three logins of a session: the client's own, its repetition on the other server, and `COM_CHANGE_USER`.
+//! Every step has a time limit. A login that is cancelled instead counts towards the server's `max_connect_errors`.
+
+use std::{fmt, sync::Arc};
+
+use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, Response, Secret};
+use rustls::ServerConfig;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::login::{
+    ClientTls, Connection, Error, Identity, Peer, Result, Server, Stream,
+    challenge::Challenge,
+    keys::Keys,
+    packets::{Packets, limited},
+    relay::{self, Relay},
+    server::Greeted,
+    stream, tls,
+};
+
+/// A proxy's keys and the passwords that it knows. Clones share them.
+#[derive(Clone)]
+pub struct Authenticator(Arc<Shared>);
+
+struct Shared {
+    certificate: Option<Arc<ServerConfig>>,
+    is_self_signed: bool,
+    keys: Keys,
+}
+
+impl Authenticator {
+    /// # Errors
+    /// The self-signed certificate cannot be generated.
+    pub fn new(tls: ClientTls) -> Result<Self> {
+        let is_self_signed = matches!(tls, ClientTls::SelfSigned);
+        let certificate = match tls {
+            ClientTls::Off => None,
+            ClientTls::SelfSigned => Some(tls::self_signed()?),
+            ClientTls::Certificate(config) => Some(config),
+        };
+        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new() })))
+    }
+
+    /// Replaces the `(user, password)` pairs of the password file. Applies to open sessions too.
+    pub fn set_passwords(&self, passwords: Vec<(String, String)>) {
+        self.0.keys.keyring().set_passwords(passwords);
+    }
+
+    /// Replaces the `(user, authentication_string)` pairs of `mysql.user`. Applies to open sessions too.
+    pub fn set_native_hashes(&self, hashes: Vec<(String, String)>) {
+        self.0.keys.keyring().set_native_hashes(hashes);
+    }
+
+    /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client
+    /// receives; `on_response` is called at the client's first packet. Returns the client's stream, after the OK.
+    ///
+    /// # Errors
+    /// The server refused, or a peer failed. The client has been sent the error.
+    pub async fn accept(
+        &self,
+        socket: TcpStream,
+        server: &Server,
+        announce: impl FnOnce(u32) -> u32,
+        on_response: impl FnOnce(),
+    ) -> Result<(Stream, Connection, Identity)> {
+        // Boxed, so that a session's task does not keep the memory of its login.
+        Box::pin(async move {
+            let (mut socket, peer) = (socket, Peer::Client);
+            stream::configure(&socket).map_err(|cause| Error::Connection(peer, cause))?;
+            let greeted =
+                Packets { stream: &mut socket, peer, sequence: 0 }.report(Greeted::open(server).await).await?;
+            let offer =
+                Greeting { connection_id: announce(greeted.greeting.connection_id), ..greeted.greeting.clone() };
+            let (mut stream, login) =
+                match limited(peer, async { Ok(self.greet(socket, offer, on_response).await) }).await {
+                    Ok(Ok(responded)) => responded,
+                    Ok(Err(error)) => return greeted.abandon(error).await,
+                    Err(timeout) => return greeted.abandon(Error::Connection(peer, timeout)).await,
+                };
+            let mut client = Packets { sequence: 2 + u8::from(stream.is_tls()), stream: &mut stream, peer };
+            let tls = greeted.tls_for(login.capabilities).and_then(|tls| {
+                relay::check(&login.proof)?;
+                if client.stream.is_tls() && tls.is_none() {
+                    relay::check_for_plaintext(&login.proof)?;
+                }
+                Ok(tls)
+            });
+            let mut connection = match client.report(tls).await {
+                Ok(tls) => client.report(greeted.respond(&login, tls).await).await?,
+                Err(error) => return greeted.abandon(error).await,
+            };
+            let server = Challenge::new(&mut connection.stream, &login.proof);
+            let (identity, status) = Relay { keys: &self.0.keys, client, server, login }.run().await?;
+            Ok((stream, Connection { status, ..connection }, identity))
+        })
+        .await
+    }
+
+    /// Logs in to `server` with the account, capabilities, collation and attributes of `identity`, and no database.
+    ///
+    /// # Errors
+    /// The password is unknown, the server refuses it, or the server lacks what the session uses.
+    pub async fn connect(&self, identity: &Identity, server: &Server) -> Result<Connection> {
+        let Identity { login, secret } = identity;
+        let secret = match secret {
+            Some(Secret::Password(_)) => secret.clone(),
+            Some(Secret::FirstHash(_)) | None => {
+                self.0.keys.keyring().find(&login.user, &login.proof).or_else(|| secret.clone())
+            }
+        };
+        let secret = secret.ok_or_else(|| Error::cannot_answer(&login.proof.plugin))?;
+        Box::pin(repeat(login, &secret, server)).await
+    }
+
+    /// Relays a `COM_CHANGE_USER`, whose `payload` the caller has read and not forwarded. Returns the status flags.
+    ///
+    /// # Errors
+    /// As [`accept`](Self::accept). The caller must close the session, because servers differ in what remains of it.
+    pub async fn change_user(
+        &self,
+        client: &mut Stream,
+        server: &mut Stream,
+        identity: &mut Identity,
+        payload: &[u8],
+    ) -> Result<u16> {
+        let mut client = Packets { stream: client, peer: Peer::Client, sequence: 1 };
+        let login = identity.login.decode_change_user(payload).ok_or(Error::Protocol(Peer::Client));
+        let login = client.report(login).await?;
+        let mut server = Challenge::new(server, &login.proof);
+        client.report(server.send(&login.encode_change_user()).await).await?;
+        let (changed, status) = Box::pin(Relay { keys: &self.0.keys, client, server, login }.run()).await?;
+        *identity = changed;
+        Ok(status)
+    }
+
+    /// Sends `offer` and reads the response, whose `CLIENT_SSL` then says whether the client really uses TLS.
+    async fn greet(
+        &self,
+        mut socket: TcpStream,
+        mut offer: Greeting,
+        on_response: impl FnOnce(),
+    ) -> Result<(Stream, Response)> {
+        let peer = Peer::Client;
+        let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
+        let certificate = self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
+        offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
+        let first = Packets { stream: &mut socket, peer, sequence: 0 }.ask(&offer.encode()).await?;
+        on_response();
+        let mut stream = match certificate.filter(|_| Response::is_tls_request(&first)) {
+            Some(config) => {
+                let stream = Box::pin(TlsAcceptor::from(config).accept(socket)).await;
+                Stream::Tls(Box::new(stream.map_err(|cause| Error::Tls(peer, cause))?.into()))
+            }
+            None => Stream::Plain(socket),
+        };
+        let mut client = Packets { stream: &mut stream, peer, sequence: 2 };
+        let packet = if client.stream.is_tls() { client.read().await? } else { first };
+        let mut login = client.report(Response::decode(&packet, &offer).ok_or(Error::Protocol(peer))).await?;
+        login.capabilities.set(CapabilityFlags::CLIENT_SSL, stream.is_tls());
+        Ok((stream, login))
+    }
+}
+
+async fn repeat(original: &Response, secret: &Secret, server: &Server) -> Result<Connection> {
+    let greeted = Greeted::open(server).await?;
+    let lacking = greeted.greeting.lacks(original.capabilities);
+    let tls =
+        if lacking.is_empty() { greeted.tls_for(original.capabilities) } else { Err(Error::Capabilities(lacking)) };
+    let login = original.repeat(&greeted.greeting, secret);
+    let mut connection = match tls {
+        Ok(tls) => greeted.respond(&login, tls).await?,
+        Err(error) => return greeted.abandon(error).await,
+    };
+    let mut challenge = Challenge::new(&mut connection.stream, &login.proof);
+    let status = challenge.pass(secret).await;
+    challenge.finish().await;
+    Ok(Connection { status: status?, ..connection })
+}
+
+impl fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authenticator").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,99 @@
+//! The exchange with a server from the handshake response to its OK or error.
+
+use dm_proxy_protocol::handshake::{KEY_REQUEST, MORE_DATA, Plugin, Proof, Reply, Secret, xor};
+
+use crate::login::{Error, Peer, Result, Stream, keys, packets::Packets};
+
+/// Enough for an account of MariaDB with several plugins.
+const MAX_REPLIES: usize = 16;
+
+pub(crate) struct Challenge<'a> {
+    pub(crate) packets: Packets<'a>,
+    plugin: Plugin,
+    nonce: Vec<u8>,
+    turn: Turn,
+    n_replies: usize,
+}
+
+/// Who sends the next packet.
+enum Turn {
+    Server,
+    Proxy,
+    Nobody,
+}
+
+impl<'a> Challenge<'a> {
+    /// `sent` is the proof in the request that the server replies to.
+    pub(crate) fn new(stream: &'a mut Stream, sent: &Proof) -> Self {
+        let packets = Packets { stream, peer: Peer::Server, sequence: 0 };
+        Self { packets, plugin: sent.plugin.clone(), nonce: sent.nonce.clone(), turn: Turn::Server, n_replies: 0 }
+    }
+
+    /// The server's next reply, and its packet.
+    pub(crate) async fn next(&mut self) -> Result<(Reply, Vec<u8>)> {
+        self.turn = Turn::Nobody;
+        self.n_replies += 1;
+        let packet = self.packets.read().await?;
+        let reply = Reply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
+        let reply = reply.ok_or(Error::Protocol(Peer::Server))?;
+        self.turn = match &reply {
+            Reply::Accepted { .. } | Reply::Refused(_) => Turn::Nobody,
+            Reply::FastAuth => Turn::Server,
+            Reply::FullAuth | Reply::Data => Turn::Proxy,
+            Reply::Switch { plugin, nonce } => {
+                (self.plugin, self.nonce) = (plugin.clone(), nonce.clone());
+                Turn::Proxy
+            }
+        };
+        Ok((reply, packet))
+    }
+
+    pub(crate) async fn send(&mut self, packet: &[u8]) -> Result<()> {
+        self.turn = Turn::Nobody;
+        self.packets.write(packet).await?;
+        self.turn = Turn::Server;
+        Ok(())
+    }
+
+    /// Answers [`Reply::FullAuth`], within TLS or with the server's RSA key.
+    pub(crate) async fn send_password(&mut self, secret: &Secret) -> Result<()> {
+        let Secret::Password(password) = secret else { return Err(Error::PasswordUnknown) };
+        let terminated = [&password[..], &[0]].concat();
+        if self.packets.stream.is_tls() {
+            return self.send(&terminated).await;
+        }
+        self.send(KEY_REQUEST).await?;
+        // TiDB has no RSA key, and takes the request for a wrong password.
+        let (_, packet) = self.next().await?;
+        let pem = packet.strip_prefix(&[MORE_DATA]).ok_or(Error::NoRsaKey)?;
+        self.send(&keys::encrypt(pem, &xor(&terminated, &self.nonce))?).await
+    }
+
+    /// Authenticates without a client, and returns the status flags.
+    pub(crate) async fn pass(&mut self, secret: &Secret) -> Result<u16> {
+        loop {
+            match self.next().await?.0 {
+                Reply::Accepted { status } => return Ok(status),
+                Reply::Refused(refusal) => return Err(Error::Refused(refusal)),
+                Reply::Switch { plugin, nonce } => {
+                    self.send(&secret.answer(&plugin, &nonce).ok_or_else(|| Error::cannot_answer(&plugin))?).await?;
+                }
+                Reply::FastAuth => {}
+                Reply::FullAuth => self.send_password(secret).await?,
+                Reply::Data => return Err(Error::Protocol(Peer::Server)),
+            }
+        }
+    }
+
+    /// Ends an unfinished exchange with wrong answers. A server blocks a host after `max_connect_errors` interrupted
+    /// handshakes, which would lock out all clients of the proxy. It does not count denied logins.
+    pub(crate) async fn finish(mut self) {
+        loop {
+            let _failure_ends_the_exchange = match self.turn {
+                Turn::Server => self.next().await.map(drop),
+                Turn::Proxy => self.send(&vec![0; self.plugin.answer_len()]).await,
+                Turn::Nobody => return,
+            };
+        }
+    }
+}

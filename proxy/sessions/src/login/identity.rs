@@ -1,0 +1,27 @@
+//! Who a session belongs to. `Debug` prints no secret.
+
+use dm_proxy_protocol::handshake::{CapabilityFlags, Response, Secret};
+
+/// A login that a server has accepted.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    pub(crate) login: Response,
+    pub(crate) secret: Option<Secret>,
+}
+
+impl Identity {
+    /// The user name for display, without control characters.
+    pub fn user(&self) -> String {
+        String::from_utf8_lossy(&self.login.user).replace(char::is_control, "?")
+    }
+
+    /// The default database at the login.
+    pub fn database(&self) -> Option<&[u8]> {
+        Some(&self.login.database[..]).filter(|name| !name.is_empty())
+    }
+
+    /// What the client has negotiated with the proxy.
+    pub fn capabilities(&self) -> CapabilityFlags {
+        self.login.capabilities
+    }
+}

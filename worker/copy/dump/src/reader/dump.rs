@@ -1,0 +1,227 @@
+//! Finds the files of a subtask's dump, and scans them: databases first, then table definitions, then rows.
+
+use std::{
+    collections::BTreeMap,
+    io::Read,
+    sync::{Arc, atomic::Ordering},
+};
+
+use dm_config::{SubtaskConfig, storage::Address};
+use dm_dumpfile::{
+    Contents, Limits, Options, Problem, Scope,
+    listing::{Compression, Listing, database_of, may_be_empty},
+    metadata::Metadata,
+};
+use dm_model::TableName;
+use dm_storage::Storage;
+use futures::{StreamExt, stream};
+use tokio_util::sync::CancellationToken;
+
+use crate::reader::{
+    error::Error,
+    file::{Files, blocking},
+    survey::Survey,
+};
+
+/// The files of a dump.
+pub struct Dump {
+    files: Files,
+    listing: Listing,
+    size_bytes: u64,
+    options: Options,
+    n_threads: usize,
+}
+
+/// The folder of a subtask's dump, and the file's name if `dir` names a single SQL file.
+///
+/// # Errors
+/// The address is invalid.
+pub fn open_storage(subtask: &SubtaskConfig) -> Result<(Storage, Option<String>), Error> {
+    let mut address = subtask.load.address().map_err(Box::new)?;
+    let (path, root) = match &mut address {
+        Address::Folder(path) => (path, "."),
+        Address::S3(s3) => (&mut s3.prefix, ""),
+    };
+    let file = Compression::split(path).0.ends_with(".sql").then(|| {
+        let full = std::mem::take(path);
+        let (folder, file) = full.rsplit_once('/').unwrap_or((root, full.as_str()));
+        path.push_str(if full.rfind('/') == Some(0) { "/" } else { folder });
+        file.to_owned()
+    });
+    Ok((Storage::open(&address)?, file))
+}
+
+impl Dump {
+    /// Lists the files. Up to `n_threads` of them will be scanned at once.
+    ///
+    /// # Errors
+    /// The storage is unavailable, has no dump, or has files in an unsupported format.
+    pub async fn open(subtask: &SubtaskConfig, n_threads: usize, limits: Limits) -> Result<Self, Error> {
+        let (storage, file) = open_storage(subtask)?;
+        let mut entries = storage.list().await?;
+        entries.retain(|entry| file.as_ref().is_none_or(|file| entry.name == *file));
+        let listing = Listing::new(entries.iter().map(|entry| entry.name.as_str()))?;
+        if listing == Listing::default() {
+            return Err(Error::NotFound(storage.describe(&file.unwrap_or_default())));
+        }
+        let options = Options {
+            includes: Arc::new(subtask.table_filter().map_err(Box::new)?),
+            time_zone: subtask.timezone.as_ref().map(ToString::to_string),
+            escapes_backslash: subtask.load.escape_backslash,
+            limits,
+            ..Options::default()
+        };
+        let size_bytes = entries.iter().map(|entry| entry.size_bytes).sum();
+        Ok(Self { files: Files::new(storage, CancellationToken::new()), listing, size_bytes, options, n_threads })
+    }
+
+    /// The bytes that the survey has read and the size of all files, both as stored.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.files.n_bytes_read.load(Ordering::Relaxed), self.size_bytes)
+    }
+
+    /// Makes the survey return [`Error::Interrupted`] soon.
+    pub(crate) fn interrupt(&self) {
+        self.files.cancel.cancel();
+    }
+
+    /// Reads the whole dump and checks every value of the included tables. Call it once. Dropping the future stops the
+    /// threads.
+    ///
+    /// # Errors
+    /// The dump is unreadable, damaged, incomplete or unsupported. `survey` then has what was read before.
+    pub async fn survey(&self, survey: &mut Survey) -> Result<(), Error> {
+        let _stop_threads = self.files.cancel.clone().drop_guard();
+        let Listing { metadata, tables, data, has_other_objects, .. } = &self.listing;
+        survey.contents.has_other_objects = *has_other_objects;
+        survey.position_file = metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
+        match metadata {
+            Some(file) => self.survey_folder(self.read_metadata(file).await?, survey).await?,
+            None if !tables.is_empty() => return Err(Error::NoMetadata(self.files.storage.to_string())),
+            None => {
+                let jobs = data.iter().map(|file| Job::new(file, Scope::default())).collect();
+                self.scan_all(jobs, &self.options, survey, |_, _| Ok(())).await?;
+                survey.has_all_tables = true;
+            }
+        }
+        if survey.contents.tables.is_empty() { Err(Error::NoTables(self.files.storage.to_string())) } else { Ok(()) }
+    }
+
+    async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {
+        let (file, mut bytes) = (self.files.open(name, 0).await?, Vec::new());
+        let max_bytes = self.options.limits.metadata_bytes;
+        let read = blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes)).await?;
+        let bytes = read.map_err(|it| Problem::Read(it).at(name, 0))?;
+        if bytes.len() as u64 > max_bytes {
+            return Err(Problem::TooLong(max_bytes).at(name, 0).into());
+        }
+        Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
+    }
+
+    async fn survey_folder(&self, metadata: Metadata, survey: &mut Survey) -> Result<(), Error> {
+        let options = Options { may_be_dumpling: !metadata.is_ini, ..self.options.clone() };
+        survey.contents.has_exact_floats = metadata.has_exact_floats;
+        survey.metadata = Some(metadata.clone());
+        metadata.manifest.check_files(&self.listing, &*options.includes)?;
+        let tables = self.read_definitions(&options, survey).await?;
+        survey.has_all_tables = true;
+        let mut jobs = Vec::new();
+        for (key, file) in &self.listing.data {
+            let prefix = self.listing.table_of(key).ok_or_else(|| Problem::NoDefinition.at(file, 0))?;
+            let Some(name) = tables.get(prefix) else { continue };
+            let table = survey.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
+            let scope = Scope { database: Some(name.schema.clone()), table, may_be_empty: may_be_empty(key, prefix) };
+            jobs.push(Job::new((key, file), scope));
+        }
+        let scanned: Vec<String> = jobs.iter().map(|job| job.file.clone()).collect();
+        self.scan_all(jobs, &options, survey, |_, _| Ok(())).await?;
+        metadata.manifest.check_rows(&scanned, &survey.contents.segments)?;
+        check_row_counts(&metadata, &tables, &survey.contents)
+    }
+
+    /// Returns the included tables by the prefix of their files.
+    async fn read_definitions(
+        &self,
+        options: &Options,
+        survey: &mut Survey,
+    ) -> Result<BTreeMap<String, TableName>, Error> {
+        const NO_CREATE: Problem = Problem::Truncated("its CREATE statement");
+        let (mut databases, mut tables) = (BTreeMap::new(), BTreeMap::new());
+        let jobs = self.listing.databases.iter().map(|file| Job::new(file, Scope::default())).collect();
+        let on_database = |prefix, found: &Contents| {
+            databases.insert(prefix, found.databases.keys().next().ok_or(NO_CREATE)?.clone());
+            Ok(())
+        };
+        self.scan_all(jobs, options, survey, on_database).await?;
+        let scope = |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
+        let jobs = self.listing.tables.iter().map(|file| Job::new(file, scope(file.0))).collect();
+        let on_table = |prefix, found: &Contents| {
+            tables.extend(found.tables.keys().next().map(|name| (prefix, name.clone())));
+            if found.tables.len() + found.sequences.len() + found.n_skipped_tables == 0 {
+                Err(NO_CREATE)
+            } else {
+                Ok(())
+            }
+        };
+        self.scan_all(jobs, options, survey, on_table).await?;
+        Ok(tables)
+    }
+
+    /// Scans files concurrently. `inspect` gets the key and the contents of each before they are added to `survey`.
+    async fn scan_all(
+        &self,
+        jobs: Vec<Job>,
+        options: &Options,
+        survey: &mut Survey,
+        mut inspect: impl FnMut(String, &Contents) -> Result<(), Problem>,
+    ) -> Result<(), Error> {
+        let mut scans = stream::iter(jobs).map(|job| self.scan(job, options.clone())).buffer_unordered(self.n_threads);
+        while let Some(scanned) = scans.next().await {
+            let (job, found, result) = scanned?;
+            let added = inspect(job.key, &found).and(survey.contents.merge(found));
+            result?;
+            added.map_err(|problem| problem.at(&job.file, 0))?;
+        }
+        Ok(())
+    }
+
+    async fn scan(&self, job: Job, options: Options) -> Result<(Job, Contents, Result<(), dm_dumpfile::Error>), Error> {
+        let reader = self.files.open(&job.file, 0).await?;
+        blocking(move || {
+            let mut found = Contents::default();
+            let result = dm_dumpfile::scan(&job.file, reader, job.scope.clone(), &options, &mut found);
+            (job, found, result)
+        })
+        .await
+    }
+}
+
+/// A file to scan, with its key in the [`Listing`].
+struct Job {
+    key: String,
+    file: String,
+    scope: Scope,
+}
+
+impl Job {
+    fn new((key, file): (&String, &String), scope: Scope) -> Self {
+        Self { key: key.clone(), file: file.clone(), scope }
+    }
+}
+
+/// Detects missing data files, if `metadata` has the row counts of mydumper.
+fn check_row_counts(
+    metadata: &Metadata,
+    tables: &BTreeMap<String, TableName>,
+    contents: &Contents,
+) -> Result<(), Error> {
+    let mut counts: BTreeMap<&TableName, u64> = BTreeMap::new();
+    contents.segments.iter().for_each(|(table, segment)| *counts.entry(table).or_default() += segment.n_rows);
+    for (prefix, table) in tables {
+        let n_found = counts.get(table).copied().unwrap_or(0);
+        if let Some(&n_expected) = metadata.n_rows.get(prefix).filter(|n_expected| n_found < **n_expected) {
+            return Err(Error::MissingRows { table: table.clone(), n_expected, n_found });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! The full copy of `task-mode: load` and `load&sync`, whose rows come from a dump (ADR 62).
+//!
+//! [`plan`] checks the dump and stores each segment of a file as a chunk, with its description in `lower_key`. A round
+//! needs only this plan and the unfinished segments' files, and never queries the source. Everything from routing to
+//! the commit is the direct copy's code.
+
+pub(super) mod plan;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use dm_copy_plan::ledger::{CorruptPlan, Ledger};
+use dm_ddl::table::Table;
+use dm_dump::reader;
+use dm_dumpfile::Segment;
+use dm_fence::{ChunkRow, ChunkState};
+use dm_model::TableName;
+use dm_mysql::schema::TableEntry;
+use dm_store::fence::table_def;
+use dm_subtask::{end::EarlyEnd, target::triggers};
+use tokio::task::JoinSet;
+
+use crate::{
+    Round,
+    copy::{SegmentQueue, TableCopy, locked},
+    error::Error,
+    planned_table::RoutedTable,
+    round::RoundEnd,
+    target::Wanted,
+};
+
+/// Loads the segments that are left.
+pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
+    let ledger = run.ledger().clone();
+    let mut chunks = segments(&ledger)?;
+    let tables = route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
+    let position = locked(&run.copier.estimated).view.clone();
+    run.estimate(&tables, &position);
+    let (copies, targets) = prepare(run, &tables, &ledger).await?;
+    let round = run.new_round(position, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
+
+    chunks.retain(|(row, _)| row.state != ChunkState::Done);
+    let n_writers = run.options.n_pairs.min(chunks.len()).min(run.rows.len());
+    let (storage, _) = reader::open_storage(&run.ownership.config).map_err(Error::from)?;
+    let (queue, mut writers) = (Arc::new(SegmentQueue::new(storage, chunks)), JoinSet::new());
+    for index in 0..n_writers {
+        writers.spawn(Arc::clone(&queue).load(Arc::clone(&round), run.writer(index)?));
+    }
+    run.join_pairs(&round, writers).await
+}
+
+fn segments(ledger: &Ledger) -> Result<Vec<(ChunkRow, Segment)>, Error> {
+    let decode = |row: &ChunkRow| match row.lower_key.as_deref().and_then(Segment::decode) {
+        Some(segment) => Ok((row.clone(), segment)),
+        None => Err(CorruptPlan { table: row.table.clone() }.into()),
+    };
+    ledger.tables().flat_map(|table| ledger.chunks(table)).map(decode).collect()
+}
+
+/// The target and the size of each table that has a segment.
+fn route<'a>(
+    run: &Round<'_>,
+    segments: impl Iterator<Item = (&'a TableName, &'a Segment)>,
+) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
+    let mut entries = BTreeMap::new();
+    for (name, segment) in segments {
+        let empty =
+            || TableEntry { name: name.clone(), kind: "BASE TABLE".into(), engine: None, rows: 0, data_bytes: 0 };
+        let entry = entries.entry(name).or_insert_with(empty);
+        entry.rows += segment.n_rows;
+        entry.data_bytes += segment.size_bytes;
+    }
+    run.route(entries.into_values().collect(), BTreeMap::new())
+}
+
+/// Creates the missing target tables from the stored definitions. Returns how each unfinished table is written, and the
+/// definition of its target.
+async fn prepare(
+    run: &mut Round<'_>,
+    tables: &BTreeMap<TableName, RoutedTable>,
+    ledger: &Ledger,
+) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
+    let mut to = run.target_conn().await?;
+    let targets: BTreeSet<TableName> = tables.values().map(|routed| routed.target.table.clone()).collect();
+    if let Some(found) = triggers::find(&mut to, &targets, &run.ownership.takeover.facts).await? {
+        return Err(Error::from(found).into());
+    }
+    let mut wanted = Vec::new();
+    for row in table_def::load(&mut to, &run.ownership.target).await? {
+        if let Some((table, routed)) = tables.get_key_value(&row.table).filter(|_| !ledger.is_done(&row.table)) {
+            wanted.push(Wanted { table, create_sql: row.create_sql, target: &routed.target.table });
+        }
+    }
+    let to_defer = run.tables_to_defer(tables, &mut to).await?;
+    let prepared = run.create_targets(tables, &wanted, &mut to).await?;
+    let _closed = to.disconnect().await;
+    run.defer_indexes(to_defer).await?;
+    Ok(prepared)
+}

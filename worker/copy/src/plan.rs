@@ -1,0 +1,453 @@
+//! Plans a round: splits tables into chunks, and empties the targets of tables that begin again.
+//!
+//! The first plan is stored in one transaction with the definitions of all tables, and is made again as long as no row
+//! is copied. Tables that are created later arrive through the binlog.
+//!
+//! `to` is a connection to the target; `then`, `now` and `there` are a table's stored, current and target definitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_copy_plan::{
+    Chunk, ChunkKey, Estimate,
+    coverage::{can_locate, has_same_key},
+    ledger::planned,
+    order::{CopyOrder, ForeignKeys},
+    position::SnapshotPosition,
+    revision::{self, Clearing, Leftover, SameTable},
+};
+use dm_ddl::table::Table;
+use dm_feed::read_view;
+use dm_fence::ChunkRow;
+use dm_model::{TableName, error::Retry};
+use dm_mysql::schema::TableEntry;
+use dm_rules::reachability::Reachability;
+use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
+use dm_subtask::{
+    config::checks_foreign_keys,
+    end::{EarlyEnd, UnitEnd},
+    target::writer::{WriteRefusal, Writer},
+};
+use dm_translate::shard_column::ShardKeys;
+use mysql_async::Conn;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::{
+    Estimated, Round, RoundKind, View,
+    copy::locked,
+    error::Error,
+    identity::TableIdentity,
+    own_rows::{self, ALL_ROWS, Shards},
+    planned_table::{PlannedTable, RoutedTable},
+    source, target,
+};
+
+/// Rows that one DELETE removes while a table is emptied.
+const EMPTY_ROWS: u64 = 10_000;
+
+/// The plan of one table before it is stored.
+struct TablePlan {
+    name: TableName,
+    rows: Vec<ChunkRow>,
+    create_sql: String,
+    known: PlannedTable,
+}
+
+impl Round<'_> {
+    /// Finds the target table of each source table, and whether other tables feed it too.
+    pub(super) fn route(
+        &self,
+        entries: Vec<TableEntry>,
+        mut identities: BTreeMap<TableName, TableIdentity>,
+    ) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
+        let context = &self.ownership.context;
+        let mut n_feeders: BTreeMap<TableName, u32> = BTreeMap::new();
+        let mut routed = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let to = self.ownership.rules.router.route_table(&entry.name, context.id.source.as_str())?;
+            *n_feeders.entry(to.table.clone()).or_default() += 1;
+            routed.push((entry, to));
+        }
+        let with_feeders = routed.into_iter().map(|(entry, target)| {
+            let has_others = self.ownership.others.way_to(&target.table) != Reachability::None;
+            let is_alone = !has_others && n_feeders.get(&target.table) == Some(&1);
+            let identity = identities.remove(&entry.name).unwrap_or_default();
+            (
+                entry.name.clone(),
+                RoutedTable { entry, identity, target, is_alone, own_rows: is_alone.then(|| ALL_ROWS.to_owned()) },
+            )
+        });
+        Ok(with_feeders.collect())
+    }
+
+    /// Brings the plans of `tables` up to date with the view. Returns the tables that can be copied from it.
+    pub(super) async fn plan(
+        &mut self,
+        view: &mut View,
+        tables: &BTreeSet<TableName>,
+        to: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<Vec<TableName>, EarlyEnd> {
+        self.order = Box::pin(self.order_of(view, to)).await?;
+        let ledger = self.ledger().clone();
+        if self.kind == RoundKind::First && !ledger.has_copied_rows() {
+            let from = &mut view.readers[0];
+            let sources = source::schemas(from, &self.ownership.rules).await?;
+            let schemas = view.tables.values().map(|it| (it.entry.name.schema.clone(), it.target.table.schema.clone()));
+            target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources).await?;
+            target::ensure_sequences(from, to, self.ownership).await?;
+            let (old, all) = (Vec::from_iter(ledger.tables().cloned()), Vec::from_iter(view.tables.keys().cloned()));
+            self.plan_tables(view, &old, &all, to, writer).await?;
+            return Ok(all);
+        }
+        let all = Vec::from_iter(view.tables.keys().cloned());
+        let mut own = Box::pin(own_rows::conditions(self.ownership, all, Shards::Any, to)).await?;
+        view.tables.iter_mut().for_each(|(name, routed)| routed.own_rows = own.remove(name));
+        let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
+        let (listed, mut gone): (Vec<_>, Vec<_>) = unfinished.partition(|it| view.tables.contains_key(it));
+        let (mut ready, mut again) = (Vec::new(), Vec::new());
+        let found = target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        for name in listed {
+            let (routed, Some(now)) = (&view.tables[&name], view.table_def(&name)) else { continue };
+            if self.known.get(&name).is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now)) {
+                self.untracked.insert(name.clone());
+            }
+            let obstacle = self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
+            if let Some(reason) = &obstacle
+                && !Box::pin(self.restart(&name, routed, reason, to, writer)).await?
+            {
+                continue;
+            }
+            // The estimate of a table that was just filled may be far too low.
+            let needs_split = ledger.is_unplanned(&name)
+                && (self.kind != RoundKind::Later || source::is_large(&routed.entry, &self.options));
+            again.extend((obstacle.is_some() || needs_split).then(|| name.clone()));
+            ready.push(name);
+        }
+        if self.follows_binlog {
+            // Any other may have been renamed just after the view's position, or be between the two renames of gh-ost.
+            if let Some(table) = gone.iter().find(|it| ready.is_empty() && !self.dropped.contains(it)) {
+                return Err(Error::Missing { table: table.clone() }.into());
+            }
+            gone.retain(|it| self.dropped.contains(it));
+        } else if !gone.is_empty() {
+            // One of the new tables may be the same under another name.
+            let new = view.table_defs.keys().filter(|it| ledger.chunks(it).next().is_none());
+            again.extend(new.clone().cloned());
+            ready.extend(new.cloned());
+        }
+        for table in &gone {
+            warn!(%table, "the table is gone from the source or from the rules; its copy stays as it is");
+        }
+        gone.extend_from_slice(&again);
+        if !gone.is_empty() {
+            self.plan_tables(view, &gone, &again, to, writer).await?;
+        }
+        ready.retain(|it| !self.ledger().must_begin_again(it));
+        Ok(ready)
+    }
+
+    async fn order_of(&self, view: &View, to: &mut Conn) -> Result<CopyOrder, Error> {
+        let keys = match checks_foreign_keys(&self.ownership.config) {
+            true => ForeignKeys::Checked,
+            false if self.follows_binlog && self.ownership.applies_cascades() => ForeignKeys::Replayed,
+            false => ForeignKeys::Ignored,
+        };
+        let mut tables = Vec::from_iter(view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())));
+        if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty()) {
+            let all = Vec::from_iter(view.tables.keys().cloned());
+            let own = own_rows::conditions(self.ownership, all, Shards::Current, to).await?;
+            // No cascade is executed into an unmarked shard.
+            tables.iter_mut().filter(|(name, _)| !own.contains_key(*name)).for_each(|(_, it)| it.foreign_keys.clear());
+        }
+        Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys))
+    }
+
+    /// Whether the table is read by one scan, at whose keys the copy cannot resume.
+    pub(super) fn needs_one_view(&self, name: &TableName, table_def: &Table) -> bool {
+        ChunkKey::of(table_def).is_none()
+            || (self.follows_binlog
+                && (self.order.one_view(name).is_some() || self.untracked.contains(name))
+                && !self.ledger().chunks(name).any(|it| it.is_replicated))
+    }
+
+    /// Plans `tables` from their beginning. The new plans replace those of `old`.
+    async fn plan_tables(
+        &mut self,
+        view: &mut View,
+        old: &[TableName],
+        tables: &[TableName],
+        to: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<(), EarlyEnd> {
+        let (mut plans, mut old) = (Vec::new(), old.to_vec());
+        let found = target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        for name in tables {
+            let (routed, (create_sql, now)) = (&view.tables[name], &view.table_defs[name]);
+            // The bounds of chunks are key values, and are stored in the target.
+            self.ownership.rules.ignored_columns.check_new_table(name, now).map_err(Error::from)?;
+            let is_empty = self.clear(name, routed, now, found.get(&routed.target.table), writer).await?;
+            if !is_empty && self.ledger().is_partially_copied(name) {
+                // The next round deletes the rest.
+                old.retain(|it| it != name);
+                continue;
+            }
+            // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
+            if self.kind == RoundKind::First && ChunkKey::of(now).is_none() && routed.is_alone && !is_empty {
+                return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
+            }
+            let mut rows = planned(name, &self.chunks(name, now, &routed.entry, &mut view.readers[0]).await?);
+            let is_replicated = self.ledger().chunks(name).map(|it| it.is_replicated).eq([true]);
+            rows.iter_mut().for_each(|row| row.is_replicated = is_replicated);
+            let known =
+                PlannedTable { table_def: now.clone(), identity: routed.identity.clone(), found_empty: is_empty };
+            plans.push(TablePlan { name: name.clone(), rows, create_sql: create_sql.clone(), known });
+            if self.stop.is_requested() {
+                return Err(EarlyEnd::End(UnitEnd::Drained));
+            }
+        }
+        let n_chunks: usize = plans.iter().map(|plan| plan.rows.len()).sum();
+        info!(n_tables = plans.len(), n_chunks, "plan made");
+        let stored = self.store(&old, plans, writer).await;
+        dm_subtask::fail_point::pass("plan");
+        stored
+    }
+
+    /// A table that needs one view gets several unbounded chunks, which [share a scan](super::copy::SharedScans).
+    async fn chunks(
+        &self,
+        name: &TableName,
+        now: &Table,
+        entry: &TableEntry,
+        from: &mut Conn,
+    ) -> Result<Vec<Chunk>, Error> {
+        if self.needs_one_view(name, now) {
+            return Ok(vec![
+                Chunk::ALL;
+                self.options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
+            ]);
+        }
+        if let Some((_, chunks)) = self.splits.get(name).filter(|(then, _)| has_same_key(then, now)) {
+            return Ok(chunks.clone());
+        }
+        let chunks = source::split(from, name, now, entry, &self.options).await;
+        read_view::release(from).await.map_err(Error::Read)?;
+        match chunks {
+            // The table was altered after the view began. The next round splits it.
+            Err(error) if error.retry() == Retry::Backoff => Ok(vec![Chunk::ALL]),
+            chunks => chunks,
+        }
+    }
+
+    /// One transaction: it removes the plans of `old` and stores these.
+    async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), EarlyEnd> {
+        let target = &self.ownership.target;
+        let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
+        // A plan that replaces all others determines where replication starts. Store the databases' default charsets as
+        // of then, which a later CREATE TABLE in the binlog inherits.
+        let is_first = self.kind == RoundKind::First;
+        if is_first && !plans.is_empty() && old.len() == self.ledger().tables().count() {
+            let from = self.ownership.takeover.taken.resume.low_watermark;
+            statements.extend(dm_subtask::schema_defaults::put_all(self.ownership, from).await?);
+        }
+        for plan in &plans {
+            statements.extend(is_first.then(|| self.table_def_row(plan)));
+            statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
+        }
+        if !statements.is_empty() {
+            statements.extend(
+                is_first.then(|| task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))),
+            );
+            writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
+        }
+        let mut ledger = self.ledger();
+        for table in old {
+            ledger.remove(table);
+            if is_first {
+                self.known.remove(table);
+            }
+        }
+        for plan in plans {
+            plan.rows.into_iter().for_each(|row| ledger.put(row));
+            self.changed.remove(&plan.name);
+            self.known.extend(is_first.then_some((plan.name, plan.known)));
+        }
+        Ok(())
+    }
+
+    /// Why an unfinished table cannot continue with its plan.
+    async fn obstacle(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        now: &Table,
+        there: Option<&Table>,
+        to: &mut Conn,
+    ) -> Result<Option<String>, Error> {
+        const ALTERED: &str = "it was altered or replaced in the source";
+        let then = self.known.get(name);
+        if self.ledger().must_begin_again(name) {
+            let was_interrupted = self.ledger().n_written(name) > 0;
+            let reason = self.order.one_view(name).filter(|_| was_interrupted);
+            return Ok(Some(
+                reason.map_or("a DDL has changed its key, its name or a foreign key".to_owned(), |it| it.to_string()),
+            ));
+        }
+        let same_table = then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity));
+        let is_begun = self.ledger().is_partially_copied(name);
+        let reason = match self.kind {
+            RoundKind::First | RoundKind::Later if self.needs_binary(name, there) => {
+                Some("a column was added to `binary-columns`")
+            }
+            // Replication has applied all DDL, so this only guards against one that the binlog lacks.
+            RoundKind::Later | RoundKind::TableCopy | RoundKind::Repair => {
+                let has_other_key =
+                    |then: &PlannedTable| can_locate(&then.table_def) && !has_same_key(&then.table_def, now);
+                (is_begun && then.is_some_and(has_other_key)).then_some(ALTERED)
+            }
+            RoundKind::First if same_table == SameTable::No || self.changed.contains(name) => Some(ALTERED),
+            RoundKind::First if !then.is_some_and(|then| revision::same_rows(&then.table_def, now)) => Some(ALTERED),
+            RoundKind::First => {
+                (is_begun && same_table == SameTable::Likely && self.owns_rows(name, routed, to).await?)
+                    .then_some("DM needs the PROCESS privilege to rule out a TRUNCATE")
+            }
+        };
+        Ok(reason.map(str::to_owned))
+    }
+
+    /// Stores that the table's rows are stale, before any is deleted. Returns false if the caller has to delete them.
+    ///
+    /// # Errors
+    /// The target may hold rows of others.
+    async fn restart(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        reason: &str,
+        to: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<bool, EarlyEnd> {
+        let Some(row) = self.ledger().row_to_begin_again(name) else { return Ok(true) };
+        let deletes = self.kind != RoundKind::TableCopy;
+        if deletes && !self.owns_rows(name, routed, to).await? {
+            return Err(Error::CannotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
+        }
+        writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
+        self.ledger().put(row);
+        let cause = locked(&self.copier.interruption).as_ref().map(|error| format!(" (interrupted by: {error})"));
+        let reason = format!("{reason}{}", cause.unwrap_or_default());
+        info!(table = %name, reason, "the table is copied again from its beginning");
+        self.ownership.context.cell.announce(|view| {
+            let restarts = view.progress.restarted_tables.entry(name.clone()).or_default();
+            *restarts = (restarts.0 + 1, reason);
+        });
+        Ok(deletes)
+    }
+
+    /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
+    /// Returns whether the target table has no rows afterwards.
+    pub(super) async fn clear(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        now: &Table,
+        found: Option<&target::Found>,
+        writer: &mut Writer,
+    ) -> Result<bool, EarlyEnd> {
+        let target = &routed.target.table;
+        let there = found.map(|found| found.table_def.clone()).map(|there| self.copier.indexes.complete(target, there));
+        let is_empty = found.is_none_or(|found| !found.has_rows);
+        // The target's table was created from the translated definition.
+        let translated = |table: &Table| {
+            let table = self.ownership.rules.ignored_columns.of(name).table(table);
+            let table = ShardKeys::of_source(&self.ownership.rules.router, name).table(&table);
+            self.ownership.translator.table_def(name, &table).unwrap_or_else(|| table.into_owned())
+        };
+        let then = self.known.get(name).map(|then| translated(&then.table_def));
+        let leftover = Leftover {
+            then: then.as_ref(),
+            now: &translated(now),
+            target: there.as_ref(),
+            is_alone: routed.is_alone && routed.own_rows.as_deref() == Some(ALL_ROWS),
+            is_partially_copied: self.ledger().is_partially_copied(name),
+            is_empty,
+            needs_binary: self.needs_binary(name, there.as_ref()),
+        };
+        // Once replication runs, it alters the target table itself.
+        let leftover = Leftover {
+            now: if self.kind == RoundKind::First { leftover.now } else { leftover.target.unwrap_or(leftover.now) },
+            ..leftover
+        };
+        match revision::clear(&leftover) {
+            Clearing::Nothing => return Ok(is_empty),
+            Clearing::Drop => {
+                warn!(table = %name, %target, "the definition has changed: the target table is recreated");
+                writer
+                    .ddl(target, format!("DROP TABLE IF EXISTS {target}"))
+                    .await
+                    .map_err(WriteRefusal::into_early_end)?;
+            }
+            Clearing::Delete => {
+                warn!(table = %name, %target, "deleting the table's rows from the target to copy it again");
+                return self.delete_rows(routed, writer).await;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether the table has a column in `binary-columns` that is not binary in the target. That includes a missing
+    /// target table: a worker may have dropped it for this reason, and crashed before it discarded the checkpoints.
+    pub(super) fn needs_binary(&self, name: &TableName, there: Option<&Table>) -> bool {
+        let table = there.or(self.known.get(name).map(|known| &known.table_def));
+        table.is_some_and(|it| self.ownership.translator.binary_columns.are_pending(name, it))
+    }
+
+    /// Returns false if rows are left because the view must not stay open any longer.
+    async fn delete_rows(&self, routed: &RoutedTable, writer: &mut Writer) -> Result<bool, EarlyEnd> {
+        // Without a condition, `owns_rows` has found the table empty, so its rows are another shard's.
+        let (target, Some(own)) = (&routed.target.table, &routed.own_rows) else { return Ok(true) };
+        let (delete, since) =
+            ([SqlWrite::new(format!("DELETE FROM {target} WHERE {own} LIMIT {EMPTY_ROWS}"))], Instant::now());
+        while writer
+            .write(&delete)
+            .await
+            .map_err(WriteRefusal::into_early_end)?
+            .first()
+            .is_none_or(|n| *n == EMPTY_ROWS)
+        {
+            if self.stop.is_requested() {
+                return Err(EarlyEnd::End(UnitEnd::Drained));
+            }
+            if self.follows_binlog && since.elapsed() > self.ownership.config.dump.max_view_age / 2 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Records the source's estimates of the planned tables' sizes, for the progress shown in the status.
+    pub(super) fn estimate(&self, tables: &BTreeMap<TableName, RoutedTable>, view: &SnapshotPosition) {
+        let ledger = self.ledger();
+        // A task that reads no binlog reports the position from which none of the changes is missing.
+        let oldest = ledger.oldest_position().filter(|_| self.kind == RoundKind::First);
+        let mut estimated =
+            Estimated { view: oldest.map_or_else(|| view.clone(), |(it, _)| it), ..Estimated::default() };
+        for routed in ledger.tables().filter_map(|table| tables.get(table)) {
+            estimated.tables.insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
+        }
+        drop(ledger);
+        *locked(&self.copier.estimated) = estimated;
+    }
+
+    fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {
+        let row = TableDefRow {
+            existence: dm_fence::Existence::Exists,
+            table: plan.name.clone(),
+            from_sequence_number: self.ownership.takeover.taken.resume.low_watermark,
+            create_sql: plan.create_sql.clone(),
+            copied: Some(plan.known.to_stored()),
+        };
+        table_def::put(&self.ownership.target, &row)
+    }
+}

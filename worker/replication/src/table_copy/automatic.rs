@@ -1,0 +1,136 @@
+//! Decides whether DM may drop, create and copy a table in place of a DDL that the target cannot execute (ADR 80).
+//!
+//! No operator has agreed to such a copy. So it is refused if the target table may have rows, columns or indexes that
+//! a new copy would not bring back.
+
+use std::mem::discriminant;
+
+use dm_ddl::table::{Column, DataType, Table};
+use dm_model::TableName;
+use dm_row::literal::Dialect;
+use dm_translate::{Collations, shard_column::ShardKeys};
+
+use super::{DueTable, Error, TableSurvey, TargetKind};
+use crate::{
+    config::Config,
+    table_stream::{AutoCopy, TargetRows},
+};
+
+/// The prefix of the temporary columns and indexes in the steps of a translated ALTER.
+const TEMPORARY: &str = "_dm_";
+/// How SHOW CREATE TABLE begins the TiDB attributes that only a user sets (TiDB's manual, "Comment Syntax").
+const TIDB_ATTRIBUTES: [&str; 5] =
+    ["/*T![auto_rand]", "/*T![auto_id_cache]", "/*T![placement]", "/*T![ttl]", "/*T! SHARD_ROW_ID_BITS"];
+
+/// What the target says about others who use a table.
+#[derive(Debug, Clone, Default)]
+pub struct TargetUse {
+    /// The application writes to the target.
+    pub is_cut_over: bool,
+    /// The table had rows before the full copy, has kept rows that a DDL removed from the source, or validation has
+    /// found extra rows.
+    pub has_own_rows: bool,
+    /// Another task that may write to the table.
+    pub other_task: Option<String>,
+    /// Its SHOW CREATE TABLE.
+    pub create_sql: String,
+}
+
+impl AutoCopy {
+    /// Why the task file rules out an automatic copy of the table.
+    pub(crate) fn obstacle_in_task(config: &Config, table: &TableName) -> Option<&'static str> {
+        if !config.allows_auto_copy {
+            return Some("the task has `auto-table-copy: false` or `extra-rows: ignore`");
+        }
+        // A copy has the effect of all changes up to its snapshot, including those that a filter would omit or refuse.
+        (config.filters_rows_of(table) || config.event_filter.applies_to(table)).then_some("a filter applies to it")
+    }
+
+    /// Checks that the target table may be dropped.
+    ///
+    /// # Errors
+    /// [`Error::NoAutoCopy`] with the first reason against it.
+    pub fn check(
+        &self,
+        config: &Config,
+        due: &DueTable,
+        found: TableSurvey<'_>,
+        used: &TargetUse,
+    ) -> Result<(), Error> {
+        let obstacle = if let Some(why) = Self::obstacle_in_task(config, &due.row.table) {
+            Some(why.to_owned())
+        } else if used.is_cut_over {
+            Some("the task was cut over".to_owned())
+        } else if found.kind != TargetKind::Own {
+            Some("other tables share it".to_owned())
+        } else if due.row.reason.rows == TargetRows::Partial {
+            // An earlier attempt has passed these checks, and may have created the table from any later definition.
+            None
+        } else if let Some(task) = used.other_task.as_ref().filter(|_| !found.is_target_empty) {
+            Some(format!("task {task} may write to it too"))
+        } else if used.has_own_rows && !found.is_target_empty {
+            Some("it may have rows that the source lacks".to_owned())
+        } else if TIDB_ATTRIBUTES.iter().any(|it| used.create_sql.contains(it)) {
+            Some("it has attributes that only TiDB knows".to_owned())
+        } else {
+            found.target.and_then(|there| self.own_part(config, due, found.source, there))
+        };
+        let (table, target) = (due.row.table.clone(), due.target.table.clone());
+        obstacle.map_or(Ok(()), |why| Err(Error::NoAutoCopy { table, target, why }))
+    }
+
+    /// The tables that must be copied too, because their foreign keys in the target would not fit the new table: the source
+    /// has renamed it, or changed a referenced column.
+    pub fn stale_children(config: &Config, due: &DueTable, found: TableSurvey<'_>) -> Vec<TableName> {
+        let Some(there) = found.target else { return Vec::new() };
+        let now = found.source.map(|it| translated(config, due, it)).unwrap_or_default();
+        let shape = |table: &Table, name: &str| {
+            let (_, column) = table.column(name)?;
+            Some((
+                discriminant(&column.data_type),
+                column.unsigned,
+                config.translator.servers.target.collation_of(table, name),
+            ))
+        };
+        let stale =
+            due.children.iter().filter(|(_, columns)| columns.iter().any(|it| shape(there, it) != shape(&now, it)));
+        stale.map(|(child, _)| child.clone()).collect()
+    }
+
+    /// Describes a part of the target's definition that no known definition of the source explains.
+    fn own_part(&self, config: &Config, due: &DueTable, now: Option<&Table>, there: &Table) -> Option<String> {
+        let versions = due.stored.as_deref().into_iter().chain(&self.altered).chain(now);
+        let versions: Vec<Table> = versions.map(|it| translated(config, due, it)).collect();
+        let has_column = |column: &Column| {
+            let mut known = versions.iter().filter_map(|it| it.column(&column.name));
+            known.any(|(_, it)| is_like(&it.data_type, &column.data_type, config.dialect))
+        };
+        if let Some(column) = there.columns.iter().find(|it| !it.name.starts_with(TEMPORARY) && !has_column(it)) {
+            return Some(format!("its column `{}` is missing in the source, or has another type", column.name));
+        }
+        let has_index = |name: &str| name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some());
+        if let Some(index) = there.indexes.iter().find(|it| !has_index(&it.name)) {
+            return Some(format!("its index `{}` is missing in the source", index.name));
+        }
+        let mut skipped = due.stored.iter().flat_map(|it| &it.columns).filter(|it| it.left_out);
+        if let Some(column) = skipped.find(|it| there.column(&it.name).is_none()) {
+            return Some(format!("an operator has skipped its column `{}`", column.name));
+        }
+        let is_partitioned = |table: &Table| !table.partitioning().is_empty();
+        (is_partitioned(there) && !versions.iter().any(is_partitioned))
+            .then(|| "only the target has partitions".to_owned())
+    }
+}
+
+fn translated(config: &Config, due: &DueTable, source: &Table) -> Table {
+    let source = config.ignored_columns.of(&due.row.table).table(source);
+    let source = ShardKeys::of_source(&config.router, &due.row.table).table(&source);
+    config.translator.table_def(&due.row.table, &source).unwrap_or_else(|| source.into_owned())
+}
+
+/// Whether replication may have given the type `there` to a column. Text types grow with each change of the charset,
+/// and MariaDB shows JSON as LONGTEXT.
+fn is_like(translated: &DataType, there: &DataType, dialect: Dialect) -> bool {
+    let is_text = |it: &DataType| it.has_charset() || (dialect == Dialect::MariaDb && *it == DataType::Json);
+    discriminant(translated) == discriminant(there) || (is_text(translated) && is_text(there))
+}
