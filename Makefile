@@ -39,7 +39,7 @@ jepsen: setup
 	cargo build --locked --profile test -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
-# Unit and property tests, and a cross-section with real servers and processes. docs/contributing.md describes the suites.
+# Unit and property tests, and a cross-section with real servers and processes. docs/development/contributing.md describes the suites.
 test: setup
 	@tests/run quick $(TEST_ARGS)
 
@@ -76,19 +76,19 @@ fix:
 	cargo fmt --all
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# More seeds of the control plane's simulation than `make test-all` runs; a failure prints how to replay it. docs/proofs.md.
+# More seeds of the control plane's simulation than `make test-all` runs; a failure prints how to replay it. docs/development/proofs.md.
 SEEDS ?= 2000
 sim: setup
 	cargo run --locked --profile test -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
 
 # The crash matrix, whole: an owner killed or frozen at every named point, in 1,100 cells; `make test-all` runs an eighth. SEED draws
-# other moments; CELLS='commit kill' runs only cells whose text has that. docs/proofs.md.
+# other moments; CELLS='commit kill' runs only cells whose text has that. docs/development/proofs.md.
 CELLS ?= all
 matrix: setup build
 	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
-# `make test-all` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/proofs.md.
+# `make test-all` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/development/proofs.md.
 # Then the DDL that needs a translation runs on every pair.
 HISTORY_SEED ?= 1
 soak: setup
@@ -97,7 +97,7 @@ soak: setup
 	DM_PAIRS=all cargo test --locked -p dm-tests --test servers what_one_version_takes -- --nocapture
 
 # Validation under random writes, DDL, killed workers and a source failover, for TIME seconds, on several pairs of servers side by
-# side. TIDB_SERVER adds TiDB. docs/proofs.md.
+# side. TIDB_SERVER adds TiDB. docs/development/proofs.md.
 .PHONY: soak-validation
 soak-validation: setup
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test validation
@@ -105,7 +105,7 @@ soak-validation: setup
 		--nocapture --test-threads 3 $(if $(TIDB_SERVER),--include-ignored)
 
 # The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
-# PAIR='mysql-8.0 to tidb' chooses the servers. docs/proofs.md.
+# PAIR='mysql-8.0 to tidb' chooses the servers. docs/development/proofs.md.
 .PHONY: application
 PAIR ?= mariadb-10.11 to mariadb-10.11
 application: setup
@@ -113,7 +113,7 @@ application: setup
 		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
 
 # WordPress and a Django site are migrated, and what `dmctl check-statements` predicts is compared with what fails on the target.
-# ONLY=django, mysql_to_mariadb or wordpress_mariadb_to_tidb selects cases. TIDB_SERVER adds those into TiDB. docs/proofs.md.
+# ONLY=django, mysql_to_mariadb or wordpress_mariadb_to_tidb selects cases. TIDB_SERVER adds those into TiDB. docs/development/proofs.md.
 .PHONY: applications
 applications: setup
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test applications
@@ -126,7 +126,7 @@ applications: setup
 upgrade-test: setup
 	@tests/releases/upgrade.sh '$(or $(FROM),$(error set FROM to a git revision or a folder of programs))'
 
-# Records the stored formats of a new release in tests/releases, once. docs/releasing.md.
+# Records the stored formats of a new release in tests/releases, once. docs/development/releasing.md.
 freeze-formats: setup
 	@tests/releases/freeze.sh
 
@@ -153,7 +153,7 @@ schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
 fuzz: setup
 	@sh worker/source/binlog/fuzz/run.sh
 
-# Ratios measured side by side in one run; see docs/operations/bench.md. The programs are built as for production, except
+# Ratios measured side by side in one run; see docs/reference/bench.md. The programs are built as for production, except
 # that RocksDB is the library in the cache.
 bench: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
@@ -165,14 +165,14 @@ bench-chart:
 	$(MAKE) bench BENCH_ARGS='chart docs/images/bench.svg'
 
 # The same migration by our programs and by the original DM, whose programs are in the folder REAL_DM. TIDB_SERVER or TIDB_ADDR names
-# the target. See docs/operations/bench.md.
+# the target. See docs/reference/bench.md.
 .PHONY: bench-dm
 bench-dm: setup
 	$(if $(REAL_DM),,$(error set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM))
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench original $(BENCH_ARGS)
 
-# How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/operations/failover.md. The
+# How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/reference/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.
 bench-ha: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
@@ -216,12 +216,12 @@ release: setup
 monitoring: setup build
 	@$(BIN)/dm-demo --rows 5000 --prometheus
 
-# Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/operations/install.md.
+# Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/move/install.md.
 PACKAGED = $(or $(PROGRAMS),$(CACHE)/target-package/release)
 package: $(if $(PROGRAMS),,release)
 	@deploy/debian/build.sh $(PACKAGED) $(CACHE)/packages
 
-# The steps of a release, which .github/workflows/ci.yml runs for a tag. docs/releasing.md.
+# The steps of a release, which .github/workflows/ci.yml runs for a tag. docs/development/releasing.md.
 .PHONY: actionlint release-notes dist-programs dist dist-test image publish
 DIST ?= target/dist
 actionlint:

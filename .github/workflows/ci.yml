@@ -1,4 +1,4 @@
-# Tests every change, and builds a release from each version tag. The logic is in the Makefile; see docs/releasing.md.
+# Tests every change, and builds a release from each version tag. The logic is in the Makefile; see docs/development/releasing.md.
 name: CI
 
 on:

@@ -1,4 +1,4 @@
-# Runs every test with new seeds and with TiDB: each night, and for each version tag. See docs/proofs.md.
+# Runs every test with new seeds and with TiDB: each night, and for each version tag. See docs/development/proofs.md.
 name: Nightly
 
 on:

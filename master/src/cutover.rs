@@ -1,4 +1,4 @@
-//! `dmctl cutover`: the leader's shell around the state machine of `dm_cutover_machine`. See docs/operations/cutover.md.
+//! `dmctl cutover`: the leader's shell around the state machine of `dm_cutover_machine`. See docs/verify/cutover.md.
 //!
 //! [`requests`] begins a cutover and records an operator's decisions. [`supervise`] gives each unfinished cutover a
 //! [`driver`], which executes the steps of [`handover`], [`completion`] and [`undo`].

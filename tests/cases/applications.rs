@@ -1,5 +1,5 @@
 //! `make applications`: real applications are migrated while they upgrade their schemas, and the predictions of
-//! `dmctl check-statements` are compared with what fails on the target. docs/proofs.md has the results.
+//! `dmctl check-statements` are compared with what fails on the target. docs/development/proofs.md has the results.
 
 #[path = "applications/application.rs"]
 mod application;

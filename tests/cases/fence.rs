@@ -1,4 +1,4 @@
-//! The fence on real servers: every experiment of docs/operations/fence-on-servers.md as a test, on MariaDB 10.11 and
+//! The fence on real servers: every experiment of docs/internals/fence-on-servers.md as a test, on MariaDB 10.11 and
 //! on MySQL 8.4.
 
 use std::{

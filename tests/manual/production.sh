@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the reader of docs/operations/migrate.md already has: three servers, a database and an application.
+# What the reader of docs/move/migrate.md already has: three servers, a database and an application.
 # The guide's test sources this file inside its own namespaces.
 cd "$HOME" || exit
 printf '127.0.0.1 localhost\n127.0.0.11 db1\n127.0.0.12 db1-replica\n127.0.0.13 db2\n' >hosts

@@ -151,7 +151,7 @@ errors! {
     20056 Config Medium NoValidator { index: usize, name: String } "mysql-instances[{index}] names the section `{name}`, which `validators` does not have",
         "Please check `validator-config-name` in the task file.";
     20058 Config High LoadDir { reason: String } "the storage address (`dir` or `relay-dir`) is invalid: {reason}",
-        "Please use a folder or `s3://bucket/prefix`, with the parameters in docs/operations/storage.md.";
+        "Please use a folder or `s3://bucket/prefix`, with the parameters in docs/reference/storage.md.";
     20059 Config High LoadDirS3 { dir: String } "the loader's `dir` `{dir}` is on S3, which `import-mode: loader` cannot read",
         "Please set `import-mode` to `logical`.";
     20060 Config Medium SafeModeDuration { text: String } "`safe-mode-duration` `{text}` is not a duration",

@@ -81,7 +81,7 @@ fn of_the_programs() {
 fn the_examples_are_valid() {
     let example =
         |page: &'static str, idx: usize| page.split("```").nth(2 * idx + 1).unwrap().split_once('\n').unwrap().1;
-    for page in [TASK_FILE, include_str!("../../../docs/operations/shard-merge.md")] {
+    for page in [TASK_FILE, include_str!("../../../docs/special/shard-merge.md")] {
         assert_eq!(TaskConfig::parse(example(page, 0)).unwrap().1, []);
     }
     assert_eq!(SourceConfig::parse(example(SOURCE_FILE, 0)).unwrap().1, []);

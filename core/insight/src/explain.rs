@@ -1,4 +1,4 @@
-//! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
+//! Why a subtask is slow, and what to do. The first rule that matches wins; docs/reference/explain.md lists them.
 
 mod bottleneck;
 mod copy;

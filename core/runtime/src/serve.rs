@@ -132,7 +132,7 @@ fn warn_if_exposed(listener: &TcpListener, tls: Option<&Tls>) {
         warn!(
             %addr,
             "listening without TLS: anybody who can reach the ports of this cluster can obtain the database passwords; \
-             set ssl-ca, ssl-cert and ssl-key (docs/operations/tls.md)"
+             set ssl-ca, ssl-cert and ssl-key (docs/run/tls.md)"
         );
     }
 }

@@ -1,4 +1,4 @@
-# See docs/operations/kubernetes.md. You create the Secrets that are named here.
+# See docs/run/kubernetes.md. You create the Secrets that are named here.
 
 image:
   # Required: an image built from deploy/docker/Dockerfile.
@@ -77,7 +77,7 @@ worker:
   extraVolumeMounts: []
   initContainers: []
 
-# See docs/operations/dm-proxy.md. Proxies use the workers' certificate and token.
+# See docs/verify/dm-proxy.md. Proxies use the workers' certificate and token.
 proxy:
   # An existing task. Without one there are no proxies.
   task: ""

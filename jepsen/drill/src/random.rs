@@ -11,7 +11,7 @@ pub fn stream(seed: u64, purpose: &str) -> Rng {
 mod tests {
     use super::*;
 
-    /// If an upgrade of `fastrand` changed the numbers, the seeds in reports and in docs/proofs.md would be useless.
+    /// If an upgrade of `fastrand` changed the numbers, the seeds in reports and in docs/development/proofs.md would be useless.
     #[test]
     fn a_seed_means_the_same_stream_for_ever() {
         let mut rng = stream(1, "plan");

@@ -30,9 +30,9 @@ const STEPS: [(Step, &str, &str); 5] = [
 ];
 /// The pages of the manual that every step links to.
 const READING: [(&str, &str); 3] = [
-    ("operations/migrate.md", "Migrate a production database"),
-    ("operations/grants.md", "Privileges"),
-    ("operations/shard-merge.md", "Merge shards"),
+    ("move/migrate.md", "Migrate a production database"),
+    ("move/grants.md", "Privileges"),
+    ("special/shard-merge.md", "Merge shards"),
 ];
 /// The address of the page that waits for a job, and then redirects to its result.
 const WAIT: &str = "wait";

@@ -25,7 +25,7 @@ const SCREENS: [(&str, &str, &str); 13] = [
     ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not checked']"),
     ("config", "task?name=shop&tab=config", "[data-code]"),
     ("cluster", "cluster", "[data-worker]"),
-    ("manual", concat!("manual/", "operations/grants.md"), ".manual pre"),
+    ("manual", concat!("manual/", "move/grants.md"), ".manual pre"),
 ];
 
 /// The target lacks the FULLTEXT index, and compares `note` as binary.

@@ -402,12 +402,12 @@ async fn updates_while_tasks_run() -> Result<()> {
     Ok(())
 }
 
-/// The privileges in docs/operations/grants.md are sufficient for a task with foreign keys, and the precheck gives no
+/// The privileges in docs/move/grants.md are sufficient for a task with foreign keys, and the precheck gives no
 /// warning about privileges. Only a MySQL target needs REFERENCES.
 #[tokio::test(flavor = "multi_thread")]
 async fn exactly_the_grants_of_the_page() -> Result<()> {
     let bench = &start().await?;
-    let page = include_str!("../../../docs/operations/grants.md");
+    let page = include_str!("../../../docs/move/grants.md");
     let (page, _) = page.split_once("## TiDB").context("the grants for other servers")?;
     let (source, target) = page.split_once("## Target").context("two halves")?;
     let mysql = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 const LIMIT: Duration = Duration::from_secs(90);
-const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/haproxy-traffic.sh");
+const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify/haproxy-traffic.sh");
 /// Logs its arguments. It then waits while the file `hold-COMMAND` exists, and fails once if `fail-COMMAND` does.
 const RECORDER: &str = "echo \"$@\" >> commands
 while [ -e hold-$1 ]; do sleep 0.05; done

@@ -1,4 +1,4 @@
-//! Where a task may stop because later statements have removed all traces of a key (docs/operations/foreign-keys.md).
+//! Where a task may stop because later statements have removed all traces of a key (docs/reference/foreign-keys.md).
 //!
 //! As in [`undecided`](super::undecided), the error alone is no excuse: the history must have such statements.
 

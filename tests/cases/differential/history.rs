@@ -82,7 +82,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     let copies = world.dice.random_bool(0.6);
     let starts_at = world.dice.random_range(0..if copies { 20 } else { N_STEPS });
     let dumps_at = (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
-    // The task would not know all tables that go with a schema (docs/operations/shard-merge.md).
+    // The task would not know all tables that go with a schema (docs/special/shard-merge.md).
     world.may_drop_schemas = dumps_at.is_none() || layout == Layout::Plain;
 
     let mut first = vec!["SET sql_mode = 'ALLOW_INVALID_DATES'".to_owned()];

@@ -1,6 +1,6 @@
 //! Whether a target table has the keys and foreign keys of its source table, and no others.
 //!
-//! The only difference that is allowed is in docs/operations/translation.md: a key that is too long for the target covers
+//! The only difference that is allowed is in docs/reference/translation.md: a key that is too long for the target covers
 //! prefixes there, and is not unique.
 
 use anyhow::{Context as _, Result, ensure};

@@ -103,7 +103,7 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
     REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
 }
 
-/// Whether the difference may be a row that MySQL 5.7 has kept without its parent (docs/operations/foreign-keys.md). It does
+/// Whether the difference may be a row that MySQL 5.7 has kept without its parent (docs/reference/foreign-keys.md). It does
 /// that in a table with two foreign keys to itself, the first with SET NULL and the second with CASCADE.
 pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
     let has_both_keys = |sql: &str| {
@@ -147,7 +147,7 @@ fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
         && data_type.is_some_and(|it| it.ends_with("CHAR") || it.ends_with("TEXT") || (it == "JSON" && is_json_text))
 }
 
-/// Whether the history does something to this column on which its servers may disagree (docs/operations/translation.md).
+/// Whether the history does something to this column on which its servers may disagree (docs/reference/translation.md).
 fn may_be_converted(column: &str, history: &History) -> bool {
     let Servers { source, target } = history.servers;
     let says = |words: &str| history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)));

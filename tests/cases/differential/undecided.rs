@@ -1,4 +1,4 @@
-//! Where a task that begins at a dump may stop, because nothing shows what a column was (docs/operations/translation.md).
+//! Where a task that begins at a dump may stop, because nothing shows what a column was (docs/reference/translation.md).
 //!
 //! The error alone is no excuse. The history must have replaced what the error names, and the binlog must not show it.
 

@@ -1,4 +1,4 @@
-//! The procedures of `docs/operations/kubernetes.md`.
+//! The procedures of `docs/run/kubernetes.md`.
 
 use std::{collections::BTreeSet, time::Duration};
 

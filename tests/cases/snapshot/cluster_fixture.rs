@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::pair::{LIMIT, Pair};
 
-/// The user who reads the source, for every owner. It has only the privileges that `docs/operations/grants.md` names
+/// The user who reads the source, for every owner. It has only the privileges that `docs/move/grants.md` names
 /// for every source.
 pub(crate) const READER: &str = "copier";
 
@@ -159,9 +159,9 @@ impl Whole {
     }
 }
 
-/// Grants the privileges that `docs/operations/grants.md` names for the source, for the tables of this schema.
+/// Grants the privileges that `docs/move/grants.md` names for the source, for the tables of this schema.
 async fn grant_as_documented(pair: &Pair, schema: &str) -> Result<()> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/grants.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/move/grants.md");
     let page = std::fs::read_to_string(path)?;
     let source = page.split("## Source").nth(1).and_then(|section| section.split("```").nth(1));
     let is_meant = |line: &&str| line.starts_with("GRANT") && !line.contains("only where");

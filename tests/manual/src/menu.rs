@@ -1,6 +1,7 @@
-//! The limits that keep the how-to section short and readable. docs/contributing.md describes them for authors.
+//! The rules of the menu: the folder of each page, and the limits that keep the how-to section short and readable.
+//! docs/development/contributing.md describes them for authors.
 
-use std::sync::LazyLock;
+use std::{path::Path, sync::LazyLock};
 
 use dm_tidy::tree::Source;
 use regex::Regex;
@@ -12,11 +13,28 @@ const MAX_WORDS: usize = 25_000;
 const MAX_WORDS_BEFORE_EXAMPLE: usize = 60;
 
 /// The only page before the reference that may use [`JARGON`]. Nobody needs it to move one database.
-const ADVANCED: &str = "operations/shard-merge.md";
+const ADVANCED: &str = "special/shard-merge.md";
 
 static JARGON: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i)\b(sub-?task|detach|main\s+stream|fenc(e|ing))").expect("invariant: it is constant")
 });
+
+/// Every page of `summary` whose folder is not the first word of its section, as a sentence. The pages before the first
+/// section are in `docs/` itself.
+pub fn misplaced(summary: &str) -> Vec<String> {
+    let (mut folder, mut found) = (String::new(), Vec::new());
+    // The first line is the title of the menu.
+    for line in summary.lines().skip(1) {
+        if let Some(title) = line.strip_prefix("# ") {
+            folder = title.split(' ').next().unwrap_or_default().to_lowercase();
+        } else if let Some((_, page)) = line.strip_suffix(')').and_then(|link| link.rsplit_once("]("))
+            && Path::new(page).parent() != Some(Path::new(&folder))
+        {
+            found.push(format!("{page} belongs in docs/{folder}"));
+        }
+    }
+    found
+}
 
 /// Every exceeded limit, as a sentence. The paths of `pages` are relative to `docs/`.
 /// The how-to groups are the parts of `summary` between Tutorials and Reference.
@@ -53,6 +71,12 @@ pub fn violations(summary: &str, pages: &[Source]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_is_in_the_folder_of_its_section() {
+        let summary = "# Summary\n[A](a)\n[B](run/b)\n# Run a cluster\n- [C](run/c)\n  - [D](move/d)";
+        assert_eq!(misplaced(summary), ["run/b belongs in docs/", "move/d belongs in docs/run"]);
+    }
 
     #[test]
     fn each_limit_is_reported() {

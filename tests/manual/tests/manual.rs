@@ -93,6 +93,13 @@ fn book_lists_every_page() -> Result<()> {
 }
 
 #[test]
+fn book_has_a_folder_for_each_section() -> Result<()> {
+    let found = menu::misplaced(&fs::read_to_string(root().join("docs/SUMMARY.md"))?);
+    ensure!(found.is_empty(), "\n{}", found.join("\n"));
+    Ok(())
+}
+
+#[test]
 fn book_keeps_the_limits_of_the_how_to_section() -> Result<()> {
     let summary = fs::read_to_string(root().join("docs/SUMMARY.md"))?;
     let found = menu::violations(&summary, &tree::files(&root().join("docs"), &["md"])?);
@@ -102,7 +109,7 @@ fn book_keeps_the_limits_of_the_how_to_section() -> Result<()> {
 
 #[test]
 fn tutorial_for_production_prints_what_the_guide_shows() -> Result<()> {
-    let (guide, home) = (root().join("docs/operations/migrate.md"), tempfile::tempdir()?);
+    let (guide, home) = (root().join("docs/move/migrate.md"), tempfile::tempdir()?);
     let transcript = tutorial::run(&guide, &programs()?, home.path())?;
     println!("{transcript}");
     let page = fs::read_to_string(guide)?;

@@ -4,7 +4,7 @@
 //! made by production code: that of the fence (`dm-fence`: takeover, verdicts, committed-above sets, intents) and that
 //! of the engine (`dm-replication`: graph, batches, appliers, watermark). The model simulates the environment: a target
 //! that locks, commits, dies and loses data, connections that break, processes that stop. It checks S1 to S8 of the
-//! control plane's design in every reachable state, and that a run can always end. docs/proofs.md lists which rule is
+//! control plane's design in every reachable state, and that a run can always end. docs/development/proofs.md lists which rule is
 //! checked where.
 
 pub mod applier;

@@ -3,7 +3,7 @@
 //!
 //! [`cutover`] is a second, smaller simulation on the same executor.
 //!
-//! docs/proofs.md describes which parts are production code, which are reimplemented, and how to replay a seed.
+//! docs/development/proofs.md describes which parts are production code, which are reimplemented, and how to replay a seed.
 
 pub mod campaign;
 pub mod checkers;

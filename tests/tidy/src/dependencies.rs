@@ -1,4 +1,4 @@
-//! Which crates may depend on which (docs/architecture.md). Every crate of the workspace must be in the table.
+//! Which crates may depend on which (docs/reference/architecture.md). Every crate of the workspace must be in the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -92,7 +92,7 @@ fn released_types_keep_their_serialized_names() {
     let found = stored_names::violations(&frozen, &tree::sources(&root()).unwrap());
     assert!(
         found.is_empty(),
-        "\n{}\nUse #[serde(rename)] or #[serde(default)]; see docs/contributing.md.",
+        "\n{}\nUse #[serde(rename)] or #[serde(default)]; see docs/development/contributing.md.",
         found.join("\n")
     );
 }
@@ -116,7 +116,7 @@ fn cited_pages_and_rules_exist() {
 
 #[test]
 fn the_code_map_lists_the_crates() {
-    let map = std::fs::read_to_string(root().join("docs/code-map.md")).unwrap();
+    let map = std::fs::read_to_string(root().join("docs/development/code-map.md")).unwrap();
     let metadata = metadata();
     let folders = metadata.packages.iter().map(|package| package.manifest_path.parent().unwrap());
     let folders = folders.map(|folder| folder.strip_prefix(&metadata.workspace_root).unwrap().as_str()).collect();

@@ -124,7 +124,7 @@ fn what_cannot_be_done_yet_is_refused_with_a_workaround() {
         &physical,
         SOURCE,
         expect![
-            "not supported yet: `import-mode: physical`; use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/operations/large-databases.md"
+            "not supported yet: `import-mode: physical`; use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/special/large-databases.md"
         ],
     );
     let subtask = resolve(&physical, SOURCE).unwrap();
@@ -139,7 +139,7 @@ fn a_full_copy_of_other_tables_than_the_rules_say_is_refused() {
         &task("-t 2 -B shop"),
         SOURCE,
         expect![
-            "not supported yet: `-B` in `extra-args` of `mydumpers`; remove it; docs/operations/dump.md lists the supported flags and the alternatives"
+            "not supported yet: `-B` in `extra-args` of `mydumpers`; remove it; docs/reference/dump.md lists the supported flags and the alternatives"
         ],
     );
     let is_refused = |task: &str| !resolve(task, SOURCE).unwrap().refusals().is_empty();

@@ -15,14 +15,14 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         refuse(
             "import-mode",
             what,
-            "use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/operations/large-databases.md",
+            "use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/special/large-databases.md",
         );
     }
     if subtask.mode.has_dump()
         && let Err(flag) = ExtraArgs::parse(&subtask.dump.extra_args)
     {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
-        refuse("extra-args", what, "remove it; docs/operations/dump.md lists the supported flags and the alternatives");
+        refuse("extra-args", what, "remove it; docs/reference/dump.md lists the supported flags and the alternatives");
     }
     if subtask.mode.reads_dump() && subtask.dump.row_condition().is_some() {
         let what = format!("`where` with `task-mode: {}`", subtask.mode);

@@ -18,7 +18,7 @@ pub fn specific(code: Code, number: Option<u16>) -> Code {
 pub fn of(number: u16) -> Option<&'static str> {
     Some(match number {
         1044 | 1142 | 1143 | 1227 | 1370 => {
-            "The task's user lacks a privilege that the cause names: GRANT it in that database (docs/operations/grants.md has the whole list), then `resume-task`."
+            "The task's user lacks a privilege that the cause names: GRANT it in that database (docs/move/grants.md has the whole list), then `resume-task`."
         }
         1045 | 1698 => {
             "The database does not accept the user and password of the configuration: give the user that password there (ALTER USER … IDENTIFIED BY …), then `resume-task`."

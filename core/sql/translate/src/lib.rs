@@ -1,5 +1,5 @@
 //! Translates a DDL of the source into statements that the target accepts. The precheck, the full copy and replication
-//! all use it, for every kind of target (docs/operations/translation.md).
+//! all use it, for every kind of target (docs/reference/translation.md).
 //!
 //! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
 //! the values. The result depends only on the statement, the source's table definition and the [`Capabilities`] of the

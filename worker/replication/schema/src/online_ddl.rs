@@ -5,7 +5,7 @@
 //! The DDL on the ghost is saved, and applied to the real table at the swap. The swap may take two statements, so the
 //! target keeps a renamed or dropped real table until it is clear whether a ghost replaces it.
 //!
-//! A [`Rewriter`] handles one statement and has no side effects. docs/operations/online-ddl.md lists the cases.
+//! A [`Rewriter`] handles one statement and has no side effects. docs/reference/online-ddl.md lists the cases.
 
 mod derived;
 mod equivalence;
