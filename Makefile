@@ -16,9 +16,18 @@ BIN := $(CARGO_TARGET_DIR)/debug
 .PHONY: monitoring package package-test
 .PHONY: demo jepsen test test-all test-ci verify deny fix bench bench-ha release fuzz setup build sim matrix soak
 
+# A line `## Group: text` directly above a target describes it. `make help` fails if a target has none.
+.DEFAULT_GOAL := help
+.PHONY: help
+## Develop: Print this list
+help:
+	@awk -v groups='Start Develop Test Measure Release' -f .ci/help.awk Makefile
+
+## Develop: Install the tools and servers that are missing
 setup:
 	@.ci/setup
 
+## Develop: Build the programs and the demo without optimisation
 build:
 	@.ci/setup demo
 	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-demo
@@ -28,6 +37,7 @@ build:
 # KEEP=1 leaves the cluster running and prints commands to play with. FULL=1 migrates a million rows, and proves from the binlogs
 # that every change was applied once (except into TiDB, which has no binlog).
 FULL_DEMO = --rows 130000 --tx-rate 40 $(if $(filter tidb,$(TARGET)),,--proof)
+## Start: Migrate sample data through failures, and cut over (KEEP=1 leaves it running)
 demo: build
 	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(if $(FULL),$(FULL_DEMO)) $(if $(TARGET),--target $(TARGET)) $(DEMO_ARGS)
 
@@ -35,23 +45,28 @@ demo: build
 PROFILE ?= smoke
 SEED ?= 1
 TIME ?= 3600
+## Test: Inject faults into a cluster (PROFILE=smoke, ci or soak)
 jepsen: setup
 	cargo build --locked --profile test -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
 # Unit and property tests, and a cross-section with real servers and processes. docs/development/contributing.md describes the suites.
+## Start: Run the unit tests and a cross-section with real servers
 test: setup
 	@tests/run quick $(TEST_ARGS)
 
 # Every test, on every version of the servers. TEST_ARGS=name runs those whose name contains it.
+## Start: Run every test, on every version of the servers
 test-all: setup
 	@tests/run all $(TEST_ARGS)
 
 # What CI runs after `make test`: .ci/selection.
+## Test: Run what CI runs after `make test`
 test-ci: setup
 	@tests/run ci $(TEST_ARGS)
 
 # Reads only: what a change must pass before it is proposed.
+## Start: Check a change before you propose it: format, lints and `make test`
 verify: setup deny
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
@@ -60,30 +75,36 @@ verify: setup deny
 
 # The manual as a web site, in target/book.
 .PHONY: docs reference
+## Start: Build the manual as a web site, in target/book
 docs:
 	@.ci/mdbook build
 
 # Regenerates docs/reference from the code; `make test` fails while a page is stale.
+## Develop: Regenerate the manual's references from the code
 reference: setup
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test manual
 	UPDATE_EXPECT=1 cargo test --locked --workspace --test manual reference_
 
 # Licences, duplicates, origins and known weaknesses of the crates that we depend on: deny.toml.
+## Develop: Check the licences and advisories of the dependencies
 deny:
 	@.ci/deny
 
+## Develop: Format the code, and apply clippy's suggestions
 fix:
 	cargo fmt --all
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # More seeds of the control plane's simulation than `make test-all` runs; a failure prints how to replay it. docs/development/proofs.md.
 SEEDS ?= 2000
+## Test: Simulate the control plane with SEEDS seeds
 sim: setup
 	cargo run --locked --profile test -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
 
 # The crash matrix, whole: an owner killed or frozen at every named point, in 1,100 cells; `make test-all` runs an eighth. SEED draws
 # other moments; CELLS='commit kill' runs only cells whose text has that. docs/development/proofs.md.
 CELLS ?= all
+## Test: Kill or freeze a worker at every fail point
 matrix: setup build
 	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
 
@@ -91,6 +112,7 @@ matrix: setup build
 # `make test-all` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/development/proofs.md.
 # Then the DDL that needs a translation runs on every pair.
 HISTORY_SEED ?= 1
+## Test: Replicate random DDL and rows for TIME seconds
 soak: setup
 	cargo test --locked -p dm-tests --test differential --no-run
 	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential after_random_histories -- --nocapture
@@ -99,6 +121,7 @@ soak: setup
 # Validation under random writes, DDL, killed workers and a source failover, for TIME seconds, on several pairs of servers side by
 # side. TIDB_SERVER adds TiDB. docs/development/proofs.md.
 .PHONY: soak-validation
+## Test: Validate under writes and faults for TIME seconds
 soak-validation: setup
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test validation
 	DM_SOAK=$(TIME) DM_SEED=$(SEED) cargo test --locked --workspace --test validation random:: -- \
@@ -108,6 +131,7 @@ soak-validation: setup
 # PAIR='mysql-8.0 to tidb' chooses the servers. docs/development/proofs.md.
 .PHONY: application
 PAIR ?= mariadb-10.11 to mariadb-10.11
+## Test: Replicate the schema history in FOLDER
 application: setup
 	DM_APPLICATION='$(abspath $(or $(FOLDER),$(error say FOLDER=…)))' DM_PAIR='$(PAIR)' DM_HISTORY_SEED=$(HISTORY_SEED) \
 		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
@@ -115,6 +139,7 @@ application: setup
 # WordPress and a Django site are migrated, and what `dmctl check-statements` predicts is compared with what fails on the target.
 # ONLY=django, mysql_to_mariadb or wordpress_mariadb_to_tidb selects cases. TIDB_SERVER adds those into TiDB. docs/development/proofs.md.
 .PHONY: applications
+## Test: Migrate WordPress and a Django site
 applications: setup
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test applications
 	cargo test --locked --workspace --test applications -- --ignored --nocapture --test-threads 1 \
@@ -123,15 +148,18 @@ applications: setup
 # A rolling upgrade to the working tree under writes. FROM is a git revision, or a folder with dm-master, dm-worker and dmctl.
 # TIDB_SERVER adds a run into TiDB. docs/reference/cluster.md.
 .PHONY: upgrade-test freeze-formats
+## Test: Upgrade a running cluster from the revision FROM
 upgrade-test: setup
 	@tests/releases/upgrade.sh '$(or $(FROM),$(error set FROM to a git revision or a folder of programs))'
 
 # Records the stored formats of a new release in tests/releases, once. docs/development/releasing.md.
+## Release: Record the stored formats of a new release
 freeze-formats: setup
 	@tests/releases/freeze.sh
 
 # Tasks read through a binlog file of more than 4 GiB, and resume at its end. Needs 10 GB in TMPDIR.
 .PHONY: large-binlog
+## Test: Read a binlog file of more than 4 GiB
 large-binlog: setup
 	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync --test relay large_file -- --test-threads 1 --nocapture
 
@@ -144,29 +172,34 @@ SCHEMATHESIS_VENV := $(CACHE)/schemathesis-$(SCHEMATHESIS_VERSION)
 $(SCHEMATHESIS_VENV)/bin/schemathesis:
 	python3 -m venv $(SCHEMATHESIS_VENV)
 	$(SCHEMATHESIS_VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+## Test: Send generated requests to the HTTP API
 schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test http_api
 	SCHEMATHESIS=$(SCHEMATHESIS_VENV)/bin/schemathesis DM_EXAMPLES=$(EXAMPLES) \
 		cargo test --locked --workspace --test http_api schemathesis:: -- --ignored --nocapture
 
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
+## Test: Fuzz the decoders, FUZZ_SECONDS each
 fuzz: setup
 	@sh worker/source/binlog/fuzz/run.sh
 
 # Ratios measured side by side in one run; see docs/reference/bench.md. The programs are built as for production, except
 # that RocksDB is the library in the cache.
+## Measure: Measure the copy, replication and the proxy
 bench: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
 # Draws the production profile's results of the last `make bench`, for the README and the manual.
 .PHONY: bench-chart
+## Measure: Draw the results of the last `make bench`
 bench-chart:
 	$(MAKE) bench BENCH_ARGS='chart docs/images/bench.svg'
 
 # The same migration by our programs and by the original DM, whose programs are in the folder REAL_DM. TIDB_SERVER or TIDB_ADDR names
 # the target. See docs/reference/bench.md.
 .PHONY: bench-dm
+## Measure: Compare with the original DM in the folder REAL_DM
 bench-dm: setup
 	$(if $(REAL_DM),,$(error set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM))
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
@@ -174,12 +207,14 @@ bench-dm: setup
 
 # How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/reference/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.
+## Measure: Measure failover times
 bench-ha: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
 
 # How long the console takes to render 1,000 tasks or 10,000 tables, without optimisation.
 .PHONY: bench-console
+## Measure: Measure how fast the console renders large pages
 bench-console: setup
 	cargo run --locked -p dm-web --example large_pages
 
@@ -187,6 +222,7 @@ bench-console: setup
 .PHONY: screenshots
 SCREENSHOTS := overview-light-1280 task-dark-1600 error-light-1280 shards-light-1280 wizard-review-light-1280 \
 	cutover-checklist-light-1280 cutover-done-light-1280
+## Develop: Retake the manual's screenshots of the console
 screenshots: setup
 	mkdir -p $(CACHE)/screenshots
 	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test browser
@@ -197,61 +233,74 @@ screenshots: setup
 .PHONY: install uninstall
 PREFIX ?= $(shell test -w /usr/local/bin -a -w /usr/local/lib && echo /usr/local || echo "$$HOME/.local")
 INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))
+## Start: Install optimised programs into PREFIX/bin
 install:
 	@mkdir -p "$(INSTALLED)/bin" "$(INSTALLED)/lib/dm"
 	@.ci/setup install
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 	@deploy/install.sh $(CACHE)/target-release/release "$(INSTALLED)"
 
+## Develop: Remove what `make install` has installed
 uninstall:
 	rm -rf $(foreach file,bin/dm-master bin/dm-worker bin/dm-proxy bin/dmctl lib/dm,"$(INSTALLED)/$(file)")
 
 # The programs for production. RocksDB is compiled into dm-master, so each program is one file that runs on any machine whose C library
 # is as new as this one's.
+## Release: Build the programs with RocksDB linked in
 release: setup
 	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 	@ls $(addprefix $(CACHE)/target-package/release/,dm-master dm-worker dm-proxy dmctl)
 
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
+## Test: Check the dashboards and alerts with Prometheus
 monitoring: setup build
 	@$(BIN)/dm-demo --rows 5000 --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/move/install.md.
 PACKAGED = $(or $(PROGRAMS),$(CACHE)/target-package/release)
+## Release: Build Debian packages
 package: $(if $(PROGRAMS),,release)
 	@deploy/debian/build.sh $(PACKAGED) $(CACHE)/packages
 
 # The steps of a release, which .github/workflows/ci.yml runs for a tag. docs/development/releasing.md.
 .PHONY: actionlint release-notes dist-programs dist dist-test image publish
 DIST ?= target/dist
+## Develop: Check the GitHub workflows
 actionlint:
 	@.ci/actionlint
 
+## Release: Print the release notes of TAG
 release-notes:
 	@deploy/release/notes.sh "$$TAG"
 
 # Programs for glibc 2.28. Needs micromamba or conda.
 ARCHS ?= amd64 arm64
+## Release: Cross-compile the programs for glibc 2.28
 dist-programs:
 	@.ci/setup dist
 	@deploy/release/build.sh $(CACHE)/release/programs $(ARCHS)
 
 RELEASED = $(or $(PROGRAMS),$(ARCHS:%=$(CACHE)/release/programs/%))
+## Release: Build the files of a release into DIST
 dist: $(if $(PROGRAMS),,dist-programs)
 	@deploy/release/dist.sh $(DIST) $(RELEASED)
 
 # Those programs migrate a table on glibc 2.28, the ones for ARM64 under qemu-user.
+## Release: Migrate a table with those programs on glibc 2.28
 dist-test: $(if $(PROGRAMS),,dist-programs)
 	@tests/deploy/abi.sh
 	@for programs in $(RELEASED); do tests/deploy/oldest-glibc.sh $$programs || exit; done
 
+## Release: Build the container image
 image:
 	@deploy/release/image.sh $(DIST)
 
+## Release: Publish the release TAG
 publish:
 	@deploy/release/publish.sh $(DIST) "$$TAG"
 
 # Installs and upgrades the packages under a running task, and runs the commands of the Dockerfile and the compose file.
 # Needs root, and changes nothing on this machine.
+## Release: Install and upgrade the packages under a running task
 package-test: $(if $(PROGRAMS),,release)
 	@tests/deploy/run.sh $(PACKAGED)

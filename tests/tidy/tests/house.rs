@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use cargo_metadata::{Dependency, DependencyKind};
@@ -140,6 +141,13 @@ fn types_and_folders_stay_small() {
 fn public_items_are_used() {
     let found = unused::violations(&tree::sources(&root()).unwrap(), &crates(|_| true));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn make_describes_every_target() {
+    let output = Command::new("make").current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("Start\n  demo "));
 }
 
 #[test]
