@@ -1,0 +1,11 @@
+//! What DM knows about a database server: its settings, its identity, and the managed service that runs it.
+
+mod facts;
+mod provider;
+mod run;
+
+pub use self::{
+    facts::{ServerFacts, ServerIdentity},
+    provider::Provider,
+    run::ServerRun,
+};
