@@ -8,6 +8,7 @@ mod kind;
 use dm_model::{
     MasterName, Provider, SourceId, TaskName, WorkerName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
+    server::check::Violation,
 };
 
 pub use kind::ErrorKind;
@@ -136,14 +137,10 @@ pub enum Error {
     DifferenceUnknown { id: u64 },
     #[error("the changes of source {source_id} are not being validated")]
     ChangesNotValidated { source_id: SourceId },
-    #[error("source config needs `enable-gtid` off, or GTIDs on the server: gtid_mode is {mode}")]
-    GtidOff { mode: String, provider: Option<Provider> },
     #[error("source {source_id} has `flavor: {given}`, but the server is {found}")]
     OtherFlavor { source_id: SourceId, given: &'static str, found: &'static str },
-    #[error("source {source_id} writes no binlog: log_bin is off")]
-    BinlogOff { source_id: SourceId, provider: Option<Provider> },
-    #[error("source {source_id} writes binlog_format {format}, which has no row changes")]
-    BinlogFormat { source_id: SourceId, format: String, provider: Option<Provider> },
+    #[error("on source {source_id}, {violation}")]
+    SourceSetting { source_id: SourceId, violation: Violation, provider: Option<Provider> },
     #[error("source {source_id} did not answer within {seconds} s")]
     SourceSilent { source_id: SourceId, seconds: u64 },
     #[error("target of {task} did not answer within {seconds} s")]
@@ -348,13 +345,6 @@ impl Coded for Error {
                 Level::High,
                 "Please check the database connection and the database config in configuration file.",
             ),
-            Self::GtidOff { .. } => Code::new(
-                26007,
-                Class::TaskCheck,
-                Scope::Upstream,
-                Level::Medium,
-                "Please check `enable-gtid` in the source file and gtid_mode of the server.",
-            ),
             Self::OtherFlavor { .. } => Code::new(
                 60311,
                 Class::DmMaster,
@@ -362,13 +352,7 @@ impl Coded for Error {
                 Level::Medium,
                 "Please correct `flavor` in the source file, or leave it out.",
             ),
-            Self::BinlogOff { .. } | Self::BinlogFormat { .. } => Code::new(
-                60304,
-                Class::DmMaster,
-                Scope::Upstream,
-                Level::High,
-                "Please set log_bin on and binlog_format to ROW on the server.",
-            ),
+            Self::SourceSetting { violation, .. } => violation.code(),
             Self::SourceSilent { .. } => Code::new(
                 10002,
                 Class::Database,
@@ -433,9 +417,9 @@ impl Error {
     pub fn report(&self) -> Report {
         let report = Report::of(self, Retry::Never);
         match self {
-            Self::GtidOff { provider: Some(it), .. } => report.with_workaround(it.enable_gtids()),
-            Self::BinlogOff { provider: Some(it), .. } => report.with_workaround(it.enable_binlog()),
-            Self::BinlogFormat { provider: Some(it), .. } => report.with_workaround(it.set("binlog_format", "ROW")),
+            Self::SourceSetting { violation, provider, .. } => {
+                report.with_workaround(violation.fix(*provider).to_string())
+            }
             _ => report,
         }
     }

@@ -161,7 +161,7 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
     let id = set.old.number("SELECT @@server_id").await?;
     set.new.execute(&["SET GLOBAL binlog_format = MIXED", &format!("SET GLOBAL server_id = {id}")]).await?;
     let answer = set.with_task("check-task", &[target]).await?;
-    is_refused(&answer, "it needs binlog_format=ROW")?;
+    is_refused(&answer, "could not take over: binlog_format is MIXED, and should be ROW")?;
     is_refused(&answer, "have the same server_id")?;
     for (from, text) in [
         (database(&[set.new.port(), 1]), "is a read-only replica; 127.0.0.1:1 refuses connections"),

@@ -189,7 +189,7 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
 
     pair.target.execute_as_root(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let way = plan(&migration, &[]).await?;
-    expect(&way, &[(Blocks, 61574)], false)?;
+    expect(&way, &[(Blocks, 60324)], false)?;
     pair.fix(&way, None).await?;
 
     pair.target.execute_as_root(&["ALTER TABLE app.t ADD SYSTEM VERSIONING"]).await?;

@@ -17,9 +17,6 @@ pub const UNREACHABLE: Code = code(
     60853,
     "Check the host, port and ssl-mode in the URL, and that the server accepts connections from this machine.",
 );
-/// A source has no binlog, or does not log complete rows.
-pub const BINLOG: Code =
-    code(60854, "Set log_bin, binlog_format=ROW and server_id in the server's option file, and restart it.");
 /// The user of a source or of the target lacks privileges.
 pub const PRIVILEGES: Code = code(60855, "Run the GRANT statements that the error prints.");
 /// A target table has rows that the copy would overwrite or mix with its own.

@@ -86,16 +86,22 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
 
 /// `None`: the user lacks the privilege, which is SLAVE MONITOR since MariaDB 10.5.9.
 pub(crate) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Vec<Channel>>> {
-    let sql = match facts.flavor {
-        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
-        Flavor::MySql if facts.is_tidb => return Ok(Some(Vec::new())),
-        Flavor::MySql if facts.version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
-        Flavor::MySql => "SHOW SLAVE STATUS",
-    };
-    match conn.query::<Row, _>(sql).await {
+    if facts.is_tidb {
+        return Ok(Some(Vec::new()));
+    }
+    match conn.query::<Row, _>(statement(facts)).await {
         Ok(rows) => Ok(Some(rows.iter().filter_map(Channel::parse).collect())),
         Err(error) if error_number::number(&error) == Some(error_number::SPECIFIC_ACCESS_DENIED) => Ok(None),
         Err(source) => Err(Error::Query { doing: DOING, source }),
+    }
+}
+
+/// The statement that lists all replication channels of a MySQL or MariaDB server.
+pub fn statement(facts: &ServerFacts) -> &'static str {
+    match facts.flavor {
+        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
+        Flavor::MySql if facts.version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
+        Flavor::MySql => "SHOW SLAVE STATUS",
     }
 }
 

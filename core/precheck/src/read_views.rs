@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
 use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
-use dm_model::TableName;
+use dm_model::{TableName, server::check::full_row_logging};
 use dm_mysql::{Connector, Purpose, Result, privileges::PrivilegeNeed, schema};
 
 use crate::{gather::GatheredSource, verdict::Finding};
@@ -49,10 +49,7 @@ fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Optio
     let (facts, targets) = (&source.facts, BTreeSet::from_iter(source.tables.iter().map(|it| &it.target)));
     let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
     let reasons = [
-        (
-            !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL",
-            "the source has no binlog with full row images",
-        ),
+        (!full_row_logging(facts).is_empty(), "the source has no binlog with full row images"),
         (!source.grants.missing(PrivilegeNeed::Replication, &[]).is_empty(), "the account cannot read the binlog"),
         (has_filters || subtask.dump.row_condition().is_some(), "the task has `where` or filters"),
         (subtask.enable_relay, "the source has a relay log"),

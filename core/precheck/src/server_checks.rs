@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, TaskConfig, db::DbConfig, task::Meta};
-use dm_model::{Flavor, Provider, name::quote_identifier};
+use dm_model::{Flavor, name::quote_identifier, server::check::Requirement};
 use dm_mysql::{
     ServerFacts,
     privileges::{Grants, PrivilegeNeed},
@@ -21,6 +21,20 @@ const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list
                                 patterns. If it is right, grant SELECT on the databases to migrate.";
 /// Each finding repeats its statements, so more databases get one on `*.*`.
 const MAX_GRANTED_SCHEMAS: usize = 20;
+
+/// The settings that replication requires. Each has its name in `ignore-checking-items`, and its name and description in
+/// the report, all as in the original DM.
+const REPLICATION_SETTINGS: [(&str, &str, &str, Requirement); 4] = [
+    ("server_id", "mysql_server_id", "check whether mysql server_id has been greater than 0", Requirement::ServerId),
+    ("binlog_enable", "mysql_binlog_enable", "check whether mysql binlog is enabled", Requirement::Binlog),
+    ("binlog_format", "mysql_binlog_format", "check whether mysql binlog_format is ROW", Requirement::RowFormat),
+    (
+        "binlog_row_image",
+        "mysql_binlog_row_image",
+        "check whether mysql binlog_row_image is FULL",
+        Requirement::FullRowImage,
+    ),
+];
 
 fn address(db: &DbConfig) -> String {
     format!("address of db instance - {}", db.address())
@@ -47,44 +61,15 @@ pub fn of_source(
         }
     };
     let check = |name, desc, findings, instruction| Check::new(name, desc, findings, instruction, extra.clone());
-    add("version", check("mysql_version", "check whether mysql version is satisfied", version(facts), ""));
+    let setting = |name, desc, requirement: Requirement| {
+        let finding = requirement.check(facts).map(|violation| Finding::of_violation(&violation, facts.provider));
+        check(name, desc, Vec::from_iter(finding), "")
+    };
+    add("version", setting("mysql_version", "check whether mysql version is satisfied", Requirement::TestedVersion));
     if task.mode.has_sync() {
-        add(
-            "server_id",
-            check(
-                "mysql_server_id",
-                "check whether mysql server_id has been greater than 0",
-                server_id(facts),
-                "Please set server_id greater than 0.",
-            ),
-        );
-        add(
-            "binlog_enable",
-            check(
-                "mysql_binlog_enable",
-                "check whether mysql binlog is enabled",
-                binlog_enable(facts),
-                "Add `log_bin` to the [mysqld] section of the source's option file, and restart the source.",
-            ),
-        );
-        add(
-            "binlog_format",
-            check(
-                "mysql_binlog_format",
-                "check whether mysql binlog_format is ROW",
-                binlog_format(facts),
-                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_format = 'ROW';",
-            ),
-        );
-        add(
-            "binlog_row_image",
-            check(
-                "mysql_binlog_row_image",
-                "check whether mysql binlog_row_image is FULL",
-                row_image(facts),
-                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_row_image = 'FULL';",
-            ),
-        );
+        for (item, name, desc, requirement) in REPLICATION_SETTINGS {
+            add(item, setting(name, desc, requirement));
+        }
     }
     if task.mode.has_dump() {
         add(
@@ -128,16 +113,10 @@ pub fn of_source(
             "Please commit or roll back old XA transactions (`XA RECOVER` lists them), or keep their binlogs.",
         ));
     }
-    if subtask.enable_gtid && !facts.has_gtid() {
-        checks.push(check(
-            "gtid_mode",
-            "check whether the source has GTIDs",
-            vec![
-                Finding::fail("enable-gtid is set, but the source has no GTIDs")
-                    .on_provider(facts.provider, Provider::enable_gtids),
-            ],
-            "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.",
-        ));
+    if subtask.enable_gtid {
+        // The original DM has no such item, so it is counted only if it fails.
+        let gtids = setting("gtid_mode", "check whether the source has GTIDs", Requirement::Gtids);
+        checks.extend((!gtids.findings.is_empty()).then_some(gtids));
     }
     checks
 }
@@ -244,50 +223,6 @@ pub(super) fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check
     Check::failed("connection", "check whether the database answers", text, extra)
 }
 
-fn version(facts: &ServerFacts) -> Vec<Finding> {
-    if facts.is_tidb {
-        return vec![Finding::warn("TiDB as a source is not tested")];
-    }
-    let (known, range) = match facts.flavor {
-        Flavor::MariaDb => (facts.is_at_least(10, 0) && !facts.is_at_least(12, 0), "MariaDB 10.x to 11.x"),
-        Flavor::MySql => (facts.is_at_least(5, 6) && !facts.is_at_least(10, 0), "MySQL 5.6 to 9.x"),
-    };
-    if known { Vec::new() } else { vec![Finding::warn(format!("version suggested {range}, got {}", facts.version))] }
-}
-
-fn server_id(facts: &ServerFacts) -> Vec<Finding> {
-    if facts.server_id == 0 { vec![Finding::warn("server_id is 0")] } else { Vec::new() }
-}
-
-fn binlog_enable(facts: &ServerFacts) -> Vec<Finding> {
-    if facts.log_bin {
-        Vec::new()
-    } else {
-        vec![Finding::fail("log_bin is OFF, and should be ON").on_provider(facts.provider, Provider::enable_binlog)]
-    }
-}
-
-fn binlog_format(facts: &ServerFacts) -> Vec<Finding> {
-    if facts.binlog_format.eq_ignore_ascii_case("ROW") {
-        return Vec::new();
-    }
-    vec![wrong_setting(facts, "binlog_format", &facts.binlog_format, "ROW")]
-}
-
-/// Servers without this variable always write full images.
-fn row_image(facts: &ServerFacts) -> Vec<Finding> {
-    if facts.row_image.is_empty() || facts.row_image.eq_ignore_ascii_case("FULL") {
-        return Vec::new();
-    }
-    vec![wrong_setting(facts, "binlog_row_image", &facts.row_image, "FULL")]
-}
-
-fn wrong_setting(facts: &ServerFacts, name: &str, value: &str, needed: &str) -> Finding {
-    Finding::fail(format!("{name} is {value}, and should be {needed}")).on_provider(facts.provider, |provider| {
-        format!("Open sessions keep the old value until they reconnect. {}", provider.set(name, needed))
-    })
-}
-
 /// Only the file: the offset and the GTID set need questions to the server.
 fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
     if meta.binlog_name.is_empty() || binlogs.contains(&meta.binlog_name) {
@@ -392,38 +327,6 @@ mod tests {
     fn prepared_transactions_that_cannot_be_listed_are_a_warning() {
         assert_eq!(prepared_xa(Some(&[])), None);
         assert!(format!("{:?}", prepared_xa(None)).contains("XA_RECOVER_ADMIN"));
-    }
-
-    #[test]
-    fn a_good_source_has_no_findings() {
-        let facts = facts();
-        for findings in
-            [version(&facts), server_id(&facts), binlog_enable(&facts), binlog_format(&facts), row_image(&facts)]
-        {
-            assert_eq!(findings, []);
-        }
-    }
-
-    #[test]
-    fn what_stops_replication_fails_and_what_is_odd_warns() {
-        let bad = ServerFacts {
-            log_bin: false,
-            binlog_format: "STATEMENT".into(),
-            row_image: "MINIMAL".into(),
-            server_id: 0,
-            version_number: (5, 5, 62),
-            ..facts()
-        };
-        let severity = |findings: Vec<Finding>| findings[0].severity;
-        assert_eq!(severity(binlog_enable(&bad)), CheckState::Fail);
-        assert_eq!(severity(binlog_format(&bad)), CheckState::Fail);
-        assert_eq!(severity(row_image(&bad)), CheckState::Fail);
-        assert_eq!(severity(server_id(&bad)), CheckState::Warn);
-        assert_eq!(severity(version(&bad)), CheckState::Warn);
-        let of = |flavor, version_number| version(&ServerFacts { flavor, version_number, ..facts() });
-        assert_eq!(of(Flavor::MySql, (9, 7, 4)), []);
-        assert_eq!(of(Flavor::MariaDb, (10, 11, 19)), []);
-        assert_eq!(of(Flavor::MariaDb, (5, 5, 68))[0].severity, CheckState::Warn);
     }
 
     #[test]

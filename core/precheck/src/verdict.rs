@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use dm_model::{
     Provider,
     error::{Class, Code, Level, Report, Retry, Scope},
+    server::check::Violation,
 };
 use serde::Serialize;
 
@@ -49,6 +50,12 @@ impl Finding {
 
     pub fn fail(text: impl Into<String>) -> Self {
         Self::new(CheckState::Fail, text)
+    }
+
+    /// A setting of a server that `provider` runs, with its fix.
+    pub(crate) fn of_violation(violation: &Violation, provider: Option<Provider>) -> Self {
+        let severity = if violation.is_warning() { CheckState::Warn } else { CheckState::Fail };
+        Self::new(severity, violation.to_string()).with_instruction(violation.fix(provider).to_string())
     }
 
     /// Adds the next step for the user. A statement to paste comes last, after `run: `.

@@ -7,11 +7,15 @@ use std::collections::BTreeSet;
 
 use dm_migration::{
     Migration,
-    code::{BINLOG, SAME_SERVER, STALE_CHECKPOINT, TARGET_HAS_ROWS, refusal},
+    code::{SAME_SERVER, STALE_CHECKPOINT, TARGET_HAS_ROWS, refusal},
     files::META_SCHEMA,
     start::Intent,
 };
-use dm_model::{Flavor, TableName, error::Report};
+use dm_model::{
+    Flavor, TableName,
+    error::{Coded, Report},
+    server::check,
+};
 use dm_mysql::text::literal;
 use dm_store::fence::tables::{CHUNK, PROGRESS};
 
@@ -34,7 +38,7 @@ pub struct Passed {
 /// Checks the servers, given the selected tables of each source.
 ///
 /// # Errors
-/// The first problem, with a code of [`dm_migration::code`].
+/// The first problem, with a code of [`dm_migration::code`] or of [`dm_model::server::check`].
 pub async fn check(
     migration: &Migration,
     servers: Servers,
@@ -77,40 +81,20 @@ fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Serv
     Ok(())
 }
 
-/// The UUID alone is not enough, because a server that was cloned from another one keeps it.
+/// Clones in containers can agree even in their host names and ports, so the start times must agree too.
 fn is_same_server(one: &Server, other: &Server) -> bool {
     let (one, other) = (one.facts(), other.facts());
-    (&one.server_uuid, &one.hostname, one.port) == (&other.server_uuid, &other.hostname, other.port)
-        && one.server_start.abs_diff(other.server_start) <= 5
+    one.identity() == other.identity() && one.server_start.abs_diff(other.server_start) <= 5
 }
 
 fn check_binlog(source: &Server, migration: &Migration) -> Result<()> {
-    let (facts, title) = (source.facts(), &source.title);
-    if !facts.log_bin {
-        let report = refusal(BINLOG, format!("the binlog is off on {title}"));
-        return Err(match facts.provider {
-            Some(provider) => report.with_workaround(provider.enable_binlog()),
-            None => report,
-        });
-    }
-    // A master accepts no source with STATEMENT, whatever its tasks do.
-    if migration.copy_only && facts.binlog_format != "STATEMENT" {
-        return Ok(());
-    }
-    let settings = [("binlog_format", &facts.binlog_format, "ROW"), ("binlog_row_image", &facts.row_image, "FULL")];
-    for (name, value, needed) in settings {
-        if !value.is_empty() && !value.eq_ignore_ascii_case(needed) {
-            let fix = match facts.provider {
-                Some(provider) => format!("{}\nThen reconnect the applications.", provider.set(name, needed)),
-                None => format!(
-                    "Run this there, set it in the option file too, and reconnect the applications:\n  \
-                     SET GLOBAL {name} = '{needed}';"
-                ),
-            };
-            return Err(refusal(BINLOG, format!("{title} has {name}={value}, not {needed}")).with_workaround(fix));
-        }
-    }
-    Ok(())
+    let facts = source.facts();
+    let violation =
+        if migration.copy_only { check::source(facts) } else { check::full_row_logging(facts).into_iter().next() };
+    let Some(violation) = violation else { return Ok(()) };
+    let check::Fix { advice, statement } = violation.fix(facts.provider);
+    let command = statement.map(|statement| format!(" Run this there:\n  {statement}")).unwrap_or_default();
+    Err(refusal(violation.code(), format!("on {}, {violation}", source.title)).with_workaround(advice + &command))
 }
 
 /// The target with its tables.

@@ -158,7 +158,11 @@ impl WayBack {
 }
 
 fn finding(severity: Severity, (problem, command): Obstacle) -> Finding {
-    Finding::new(severity, &problem).with_command(command)
+    let mut finding = Finding::new(severity, &problem).with_command(command);
+    if let Problem::TargetSetting { advice, .. } = problem {
+        finding.fix = format!("Change the target's setting, or add `--no-reverse`. {advice}");
+    }
+    finding
 }
 
 fn summary(migration: &Migration, inverse: &Inverse) -> String {

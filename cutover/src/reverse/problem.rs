@@ -4,6 +4,7 @@ use dm_cutover_rules::inverse::NotInvertible;
 use dm_model::{
     Provider, TableName,
     error::{Class, Code, Coded, Level, Scope},
+    server::check::Violation,
 };
 
 /// A problem, and the commands that fix it.
@@ -23,10 +24,8 @@ pub(crate) enum Problem {
     IgnoredColumns { column: String },
     #[error("there is no reverse task, because the task's filters leave out rows or changes of {table}")]
     FilteredRows { table: TableName },
-    #[error("the reverse task needs the target's binlog, which is off")]
-    NoBinlog,
-    #[error("the reverse task needs {name}={needed} in the target, which has {value}")]
-    Setting { name: &'static str, value: String, needed: &'static str },
+    #[error("the reverse task cannot replicate from the target, where {violation}")]
+    TargetSetting { violation: Violation, advice: String },
     #[error("DM's user in {server} lacks privileges for the reverse task{}", restricted(*.provider))]
     Unprivileged { server: String, provider: Option<Provider> },
     #[error("the triggers and events of the source would repeat the changes of the reverse task: {reasons}")]
@@ -57,8 +56,7 @@ impl Problem {
             | Self::NotInvertible(_)
             | Self::IgnoredColumns { .. }
             | Self::FilteredRows { .. } => true,
-            Self::NoBinlog
-            | Self::Setting { .. }
+            Self::TargetSetting { .. }
             | Self::Unprivileged { .. }
             | Self::Irreversible { .. }
             | Self::Replica
@@ -86,10 +84,7 @@ impl Coded for Problem {
                 61572,
                 "To go back after the first write to the target, apply its changes to the source yourself, from the binlog position in the cutover's report.",
             ),
-            Self::NoBinlog => (61573, "Restart the target with `log_bin`, or add `--no-reverse`."),
-            Self::Setting { .. } => {
-                (61574, "Set the variable in the target and in its option file, or add `--no-reverse`.")
-            }
+            Self::TargetSetting { violation, .. } => return violation.code(),
             Self::Unprivileged { .. } => (61575, "Grant them there as an administrator, or add `--no-reverse`."),
             Self::Irreversible { .. } => (61576, "Remove the causes, or add `--no-reverse`."),
             Self::Replica => (

@@ -6,8 +6,9 @@ use dm_model::{
     Flavor, Location, SourceId,
     dump::Summary,
     error::{Chain, Report},
+    server::check::{self, Fix, Violation},
 };
-use dm_mysql::{ServerFacts, error_number::SPECIFIC_ACCESS_DENIED, inspector::Inspector};
+use dm_mysql::{ServerFacts, inspector::Inspector};
 use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingLimits, progress::Prechecks, tables::HAS_TRIGGERS};
 use dm_preflight::grants::{Account, Databases, Duty};
 use futures::{FutureExt, future::BoxFuture};
@@ -24,7 +25,9 @@ pub(crate) async fn of_servers(
     target: &ServerFacts,
 ) -> Result<Vec<Obstacle>> {
     let mut obstacles = of_binlog(target, &migration.target_address());
-    obstacles.extend(is_replica(source).await?.then(|| (Problem::Replica, String::new())));
+    // If the user may not read the replica status, the item Writers reports that.
+    let is_replica = source.replica_channels().await?.is_some_and(|channels| !channels.is_empty());
+    obstacles.extend(is_replica.then(|| (Problem::Replica, String::new())));
     Ok(obstacles)
 }
 
@@ -36,34 +39,11 @@ pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Resu
 }
 
 fn of_binlog(target: &ServerFacts, address: &Address) -> Vec<Obstacle> {
-    if !target.log_bin {
-        return vec![(Problem::NoBinlog, String::new())];
-    }
-    let settings = [("binlog_format", &target.binlog_format, "ROW"), ("binlog_row_image", &target.row_image, "FULL")];
-    let wrong =
-        settings.into_iter().filter(|(_, value, needed)| !value.is_empty() && !value.eq_ignore_ascii_case(needed));
-    let obstacle = |(name, value, needed): (&'static str, &String, &'static str)| {
-        // A managed service has its own way to set variables.
-        let command = target.provider.is_none().then(|| format!("SET GLOBAL {name} = '{needed}';"));
-        (Problem::Setting { name, value: value.clone(), needed }, address.script(command))
+    let obstacle = |violation: Violation| {
+        let Fix { advice, statement } = violation.fix(target.provider);
+        (Problem::TargetSetting { violation, advice }, address.script(statement))
     };
-    wrong.map(obstacle).collect()
-}
-
-/// False if the user may not read the replica status. The item Writers reports that.
-async fn is_replica(server: &mut Inspector) -> Result<bool> {
-    let sql = match server.facts().flavor {
-        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
-        Flavor::MySql if server.facts().version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
-        Flavor::MySql => "SHOW SLAVE STATUS",
-    };
-    // The internal channels of Group Replication have no primary.
-    let mut has_channel = false;
-    let is_internal = |value: &Option<&[u8]>| value.is_some_and(|it| it.starts_with(b"group_replication_"));
-    match server.read_rows(sql, |row| has_channel |= !row.iter().any(is_internal)).await {
-        Err(error) if error.number() != Some(SPECIFIC_ACCESS_DENIED) => Err(error.into()),
-        Ok(_) | Err(_) => Ok(has_channel),
-    }
+    check::full_row_logging(target).into_iter().map(obstacle).collect()
 }
 
 /// What DM's users lack.

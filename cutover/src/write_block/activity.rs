@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use dm_cutover_rules::writers::{Session, Transaction};
-use dm_model::Flavor;
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{inspector::Inspector, replica_status};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -120,11 +119,7 @@ pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Re
 /// Whether it applies transactions that clients commit on another server. False if the user may not read the replica
 /// status; `Inspector::replica_lag` reports that.
 pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Result<bool> {
-    let sql = match server.facts().flavor {
-        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
-        Flavor::MySql if server.facts().version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
-        Flavor::MySql => "SHOW SLAVE STATUS",
-    };
+    let sql = replica_status::statement(server.facts());
     let channels: Vec<[String; 64]> = rows_if_allowed(server, sql).await?.unwrap_or_default();
     let is_of_group = |channel: &[String; 64]| channel.iter().any(|it| it.starts_with("group_replication_"));
     let is_only_primary = !channels.is_empty()

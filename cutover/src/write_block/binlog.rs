@@ -2,7 +2,7 @@
 //! write is missed. A look that fails or is dropped can be repeated.
 
 use dm_cutover_rules::writes::Scan;
-use dm_model::{BinlogPosition, Location};
+use dm_model::{BinlogPosition, Location, server::check::Violation};
 use dm_mysql::{inspector::Inspector, text::literal};
 
 use crate::{
@@ -32,7 +32,8 @@ pub(crate) struct Write {
 
 impl Cursor {
     pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
-        let location = server.binlog_end().await?.ok_or_else(|| Problem::NoBinlog { id: source.id().clone() })?;
+        let no_binlog = || Problem::Setting { id: source.id().clone(), violation: Violation::BinlogOff };
+        let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
         Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default() })
     }
 

@@ -4,6 +4,7 @@ use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
     BinlogPosition, Provider, SourceId,
     error::{Class, Code, Coded, Level, Scope},
+    server::check::Violation,
 };
 use dm_mysql::replica_status::ReplicaLag;
 
@@ -17,8 +18,8 @@ pub(crate) enum Problem {
     Uncommitted { id: SourceId, connection: u64 },
     #[error("source {id} has a prepared XA transaction")]
     Prepared { id: SourceId },
-    #[error("source {id} writes no binlog, so DM cannot verify that its writes have stopped")]
-    NoBinlog { id: SourceId },
+    #[error("DM cannot verify that the writes to source {id} have stopped, because {violation}")]
+    Setting { id: SourceId, violation: Violation },
     #[error("source {id} is another server than before, or its binlog was reset, purged or switched off")]
     OtherBinlog { id: SourceId },
     #[error("source {id} is a replica and may lack changes: {lag}")]
@@ -99,7 +100,7 @@ impl Coded for Problem {
             ),
             Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
             Self::Prepared { .. } => (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK."),
-            Self::NoBinlog { .. } => (60547, "Restart the source with `log_bin`."),
+            Self::Setting { violation, .. } => return violation.code(),
             Self::OtherBinlog { .. } => (60547, "Check `from` in the source file."),
             Self::Lagging { lag: ReplicaLag::Hidden, .. } => {
                 (60822, "GRANT SLAVE MONITOR ON *.* to the source's user.")

@@ -13,6 +13,7 @@ use dm_cutover_machine::{
     plan::{Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::{Class, Footprint, Session, Situation};
+use dm_model::server::check::Requirement;
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use tokio::time::sleep;
 
@@ -182,7 +183,8 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<Session
 /// What would fail the block of any kind, and does not pass by itself.
 async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
     let id = || source.id().clone();
-    let mut problems = Vec::from_iter((!server.facts().log_bin).then(|| Problem::NoBinlog { id: id() }));
+    let no_binlog = Requirement::Binlog.check(server.facts());
+    let mut problems = Vec::from_iter(no_binlog.map(|violation| Problem::Setting { id: id(), violation }));
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
     problems.extend(stuck.map(|lag| Problem::Lagging { id: id(), lag }));

@@ -7,7 +7,11 @@ mod source_change;
 use std::{sync::Arc, time::Duration};
 
 use dm_config::{SourceConfig, TaskConfig};
-use dm_model::{Flavor, SourceId, WorkerName, error::Scope};
+use dm_model::{
+    Flavor, SourceId, WorkerName,
+    error::Scope,
+    server::check::{self, Requirement},
+};
 use dm_mysql::{
     Connector, Purpose, ServerFacts, facts,
     privileges::{PrivilegeNeed, grants},
@@ -275,21 +279,13 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
         let (given, found) = (flavor_name(flavor), flavor_name(facts.flavor));
         return Err(Error::OtherFlavor { source_id: source.source_id.clone(), given, found });
     }
-    let provider = facts.provider;
-    if source.enable_gtid && !facts.has_gtid() {
-        return Err(Error::GtidOff { mode: facts.gtid_mode.clone().unwrap_or_else(|| "unknown".to_owned()), provider });
+    let lacks_gtids = Requirement::Gtids.check(facts).filter(|_| source.enable_gtid);
+    match lacks_gtids.or_else(|| check::source(facts)) {
+        Some(violation) => {
+            Err(Error::SourceSetting { source_id: source.source_id.clone(), violation, provider: facts.provider })
+        }
+        None => Ok(()),
     }
-    if !facts.log_bin {
-        return Err(Error::BinlogOff { source_id: source.source_id.clone(), provider });
-    }
-    if facts.binlog_format.eq_ignore_ascii_case("STATEMENT") {
-        return Err(Error::BinlogFormat {
-            source_id: source.source_id.clone(),
-            format: facts.binlog_format.clone(),
-            provider,
-        });
-    }
-    Ok(())
 }
 
 /// The user's text, with the flavor and a server id added where they are missing. Comments and order stay.

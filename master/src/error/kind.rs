@@ -55,11 +55,7 @@ impl Error {
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::DataLossNotAccepted => ErrorKind::InvalidArgument,
-            Self::Config(_)
-            | Self::GtidOff { .. }
-            | Self::OtherFlavor { .. }
-            | Self::BinlogOff { .. }
-            | Self::BinlogFormat { .. } => ErrorKind::InvalidConfig,
+            Self::Config(_) | Self::OtherFlavor { .. } | Self::SourceSetting { .. } => ErrorKind::InvalidConfig,
             Self::Unchangeable { .. }
             | Self::Circular { .. }
             | Self::NotReplicating { .. }

@@ -42,7 +42,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
             "SET GLOBAL binlog_format = MIXED",
         ])
         .await?;
-    run_printed(&shop, &shop.refuses(line, "MIXED, not ROW")?).await?;
+    run_printed(&shop, &shop.refuses(line, "binlog_format is MIXED, and should be ROW")?).await?;
 
     let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
     let is_too_wide = |line: &str| line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"));

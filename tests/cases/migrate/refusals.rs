@@ -21,7 +21,7 @@ async fn bad_input_writes_nothing() -> Result<()> {
         ("mysql://dm:s3cret@SRC/shop DST", "refused the login"),
         ("SRC/shop mysql://dm@DST", "DM_TARGET_PASSWORD"),
         (&format!("SRC/shop mysql://dm:s3cret@127.0.0.1:{}", free_port()?), "cannot connect to the target"),
-        (&format!("{} DST", no_binlog.root_dsn()), "the binlog is off"),
+        (&format!("{} DST", no_binlog.root_dsn()), "log_bin is OFF"),
         ("SRC/shop DST", "already have rows: `shop`.`log`"),
         (&format!("SRC/shop mysql://dm:dm@localhost:{}/new", shop.source.port()), "are the same server"),
         ("SRC/shop SRC DST", "two URLs select"),

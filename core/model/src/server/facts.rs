@@ -30,6 +30,7 @@ pub struct ServerFacts {
     /// `ON`, `OFF`, … of MySQL; `None` on MariaDB, where GTIDs are always there.
     pub gtid_mode: Option<String>,
     pub log_bin: bool,
+    /// As the server spells it. [`check`](super::check) evaluates this and the row image.
     pub binlog_format: String,
     pub row_image: String,
     pub time_zone: String,

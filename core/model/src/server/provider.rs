@@ -62,7 +62,7 @@ impl Provider {
     }
 
     /// The instruction for a server whose `log_bin` is off.
-    pub fn enable_binlog(self) -> String {
+    pub(super) fn enable_binlog(self) -> String {
         let step = match self {
             Self::AmazonRds => {
                 "automated backups enable the binlog. To turn them on, which restarts the instance, run: aws rds \
@@ -82,7 +82,7 @@ impl Provider {
     }
 
     /// The instruction for a source that has `enable-gtid`, but no GTIDs.
-    pub fn enable_gtids(self) -> String {
+    pub(super) fn enable_gtids(self) -> String {
         let step = match self {
             Self::AmazonRds => "set gtid-mode and enforce_gtid_consistency to ON in the DB parameter group, and reboot",
             Self::Aurora => {

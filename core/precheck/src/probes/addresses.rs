@@ -1,7 +1,7 @@
 //! Checks that each of several addresses could take over (ADR 86).
 
 use dm_config::db::DbConfig;
-use dm_model::error::Chain;
+use dm_model::{error::Chain, server::check::Requirement};
 use dm_mysql::{Connector, Purpose, ServerFacts, binlog_gap::BinlogSettings, facts};
 use futures::future::join_all;
 
@@ -43,14 +43,10 @@ async fn check(db: &DbConfig) -> Findings {
 async fn inspect(server: &DbConfig) -> dm_mysql::Result<(ServerFacts, Option<String>)> {
     let mut conn = Connector::new(server, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
-    let needs = [
-        ("log_bin=ON", facts.log_bin),
-        ("gtid_mode=ON", facts.has_gtid()),
-        ("binlog_format=ROW", facts.binlog_format.eq_ignore_ascii_case("ROW")),
-    ];
-    let problem = match needs.into_iter().find(|(_, is_met)| !is_met) {
+    let requirements = [Requirement::Binlog, Requirement::Gtids, Requirement::RowFormat];
+    let problem = match requirements.into_iter().find_map(|requirement| requirement.check(&facts)) {
         _ if facts.is_tidb => None,
-        Some((setting, _)) => Some(format!("it needs {setting}")),
+        Some(violation) => Some(violation.to_string()),
         None => BinlogSettings::read(&mut conn, &facts)
             .await?
             .replica_gap(&mut conn, &facts)

@@ -113,7 +113,7 @@ async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &Subtask
     let compare = async {
         let (ours, theirs) = (Inspector::connect(&own.target).await?, Inspector::connect(&other.target).await?);
         let [a, b] = [ours.facts(), theirs.facts()];
-        let is_same = (&a.server_uuid, &a.hostname, a.port) == (&b.server_uuid, &b.hostname, b.port);
+        let is_same = a.identity() == b.identity();
         if is_same || !(a.is_tidb && b.is_tidb) {
             return Ok::<_, Error>(is_same);
         }

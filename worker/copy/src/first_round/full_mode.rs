@@ -3,7 +3,7 @@
 use dm_config::task::OnRefused;
 use dm_copy_plan::position::SnapshotPosition;
 use dm_feed::start_time;
-use dm_model::error::Retry;
+use dm_model::{error::Retry, server::check};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 
 use crate::Round;
@@ -13,7 +13,7 @@ impl Round<'_> {
     pub(crate) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
         let (Ownership { config, source, takeover, .. }, ledger) = (self.ownership, self.ledger().clone());
         let facts = &source.facts;
-        if !facts.log_bin || facts.binlog_format != "ROW" || facts.row_image != "FULL" {
+        if !check::full_row_logging(facts).is_empty() {
             return Ok(Some("the source has no binlog with full row images"));
         }
         if self.options.filter.is_some() || !config.filters.is_empty() || !config.expression_filters.is_empty() {
