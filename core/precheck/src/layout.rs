@@ -13,7 +13,7 @@ use regex::RegexSet;
 use crate::{
     collisions::{advice, shared_keys},
     gather::{Both, SourceTable},
-    verdict::{Check, CheckState, Finding},
+    verdict::{Check, CheckState, Finding, FindingCode},
 };
 
 /// The name of the check for AUTO_INCREMENT columns in merged tables.
@@ -107,22 +107,26 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
             (None, None) => "the target table must exist with this column; create it first",
             (None, Some(_)) => return None,
         };
-        Some(Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name)))
+        Some(
+            Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name))
+                .with_code(FindingCode::ExtractedColumn),
+        )
     };
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
 fn shard_column(RoutedTableDef { name, table_def, target, .. }: &RoutedTableDef<'_>, column: &str) -> Option<Finding> {
     if table_def.column(column).is_some() {
-        return Some(Finding::fail(format!(
-            "{name} already has a column `{column}`: give the shard column another name"
-        )));
+        return Some(
+            Finding::fail(format!("{name} already has a column `{column}`: give the shard column another name"))
+                .with_code(FindingCode::ShardColumn),
+        );
     }
     target.is_some_and(|it| it.column(column).is_none()).then(|| {
         Finding::fail(format!(
             "the target table of {name} exists without the shard column. Drop it so that the full copy creates it, or add \
              `{column}` VARCHAR(162) to it and to its unique keys"
-        ))
+        )).with_code(FindingCode::ShardColumn)
     })
 }
 

@@ -32,7 +32,7 @@ use tokio::time::timeout;
 use self::gather::{Both, Unseen};
 pub use self::{
     load::DumpReader,
-    verdict::{Check, CheckState, Finding, FindingLimits, PrecheckResult},
+    verdict::{Check, CheckState, Finding, FindingCode, FindingLimits, PrecheckResult},
 };
 
 /// For everything together.

@@ -23,7 +23,7 @@ use crate::{
     Checkpoints, gather,
     gather::{Both, GatheredSource, LIMIT, SourceSchema, SourceTable},
     probes,
-    verdict::{Check, Finding},
+    verdict::{Check, Finding, FindingCode},
 };
 
 const MAX_NAMES: usize = 10;
@@ -80,15 +80,18 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
         if raw_cause.is_empty() { message.clone() } else { format!("{message}: {raw_cause}") }
     };
     let errors = summary.errors.iter().map(|report| {
-        Finding::fail(format!("error {}: {}", report.code, text(report))).with_instruction(&report.workaround)
+        Finding::fail(format!("error {}: {}", report.code, text(report)))
+            .with_code(FindingCode::Error(report.code))
+            .with_instruction(&report.workaround)
     });
     let unreachable = summary.unreachable.iter().map(|report| {
         Finding::warn(format!("the dump was not checked: error {}: {}", report.code, text(report)))
+            .with_code(FindingCode::Error(report.code))
             .with_instruction(&report.workaround)
     });
     let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
         let text = if tables.is_empty() { text.clone() } else { format!("{text}: {}", list(tables)) };
-        Finding::warn(text).with_instruction(instruction)
+        Finding::warn(text).with_code(FindingCode::DumpNotice).with_instruction(instruction)
     });
     errors.chain(unreachable).chain(notices).collect()
 }
@@ -123,7 +126,8 @@ async fn position_problem(
     let files = schema::binary_logs(&mut conn).await?;
     let _closed = conn.disconnect().await;
     let failure = |problem: &str| {
-        Finding::fail(format!("replication cannot start at the dump's position {position}: {problem}")).with_instruction(
+        let text = format!("replication cannot start at the dump's position {position}: {problem}");
+        Finding::fail(text).with_code(FindingCode::DumpPosition).with_instruction(
             "Raise the source's binlog retention and create a new dump. A dump of a replica needs `enable-gtid: true`.",
         )
     };
@@ -133,6 +137,7 @@ async fn position_problem(
             Finding::warn(format!(
                 "the source no longer has the dump's position {position}, so the relay log must have it"
             ))
+            .with_code(FindingCode::DumpPosition)
             .with_instruction(format!("To see its `oldestBinlog`, run: dmctl query-status -s {}", subtask.id.source))
         } else {
             failure("the source does not have this binlog file")
@@ -149,6 +154,7 @@ fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Su
     let missing: Vec<_> = names.filter(|name| !dumped.contains(name)).collect();
     (!missing.is_empty()).then(|| {
         Finding::warn(format!("the task includes source tables that are not in the dump: {}", list(&missing)))
+            .with_code(FindingCode::TablesNotInDump)
             .with_instruction(format!(
                 "Replication creates those that are newer than the dump. Copy each of the others after the load, with \
                  `dmctl table copy {} DATABASE.TABLE`.",
@@ -170,6 +176,7 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
             "the dump has no CREATE DATABASE, so the target's default collation applies to {}",
             list(&names)
         ))
+        .with_code(FindingCode::UnknownCollation)
         .with_instruction(
             "This affects only tables that are created later. Set the source's collation with ALTER DATABASE.",
         )

@@ -14,14 +14,11 @@ use crate::{
     dry_run::Trials,
     gather::{Both, GatheredTarget, SourceTable},
     translation,
-    verdict::{Check, CheckState, Finding},
+    verdict::{Check, CheckState, Finding, FindingCode},
 };
 
 const TABLE_DEF: &str = "table structure compatibility check";
 const STRUCTURE_DESC: &str = "check compatibility of table structure";
-
-/// The beginning of the finding about triggers in the target.
-pub const HAS_TRIGGERS: &str = "target tables have triggers";
 
 /// Storage engines that roll back completely.
 const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
@@ -56,16 +53,21 @@ pub fn of_task(
                 && subtask.mode.has_load()
                 && !subtask.mode.reads_dump()
             {
-                problems.add(CheckState::Warn, &table.name, format!("{engine} {COPY_WITHOUT_SNAPSHOT}"));
+                problems.add(
+                    CheckState::Warn,
+                    FindingCode::NoSnapshots,
+                    &table.name,
+                    format!("{engine} {COPY_WITHOUT_SNAPSHOT}"),
+                );
             }
         }
         if parents == Parents::Replicated && subtask.mode.has_sync() {
             for (table, problem) in cascades::problems(task, subtask, both, seen) {
-                problems.add(CheckState::Warn, table, problem);
+                problems.add(CheckState::Warn, FindingCode::Cascades, table, problem);
             }
         }
         for (table, difference) in translation::differences(trials) {
-            problems.add(CheckState::Warn, table, difference);
+            problems.add(CheckState::Warn, FindingCode::ChangedDefinition, table, difference);
         }
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
@@ -73,8 +75,10 @@ pub fn of_task(
         findings.extend(triggers(target));
         // The check of the dump reports why it has found no table.
         if source.tables.is_empty() && !subtask.mode.reads_dump() {
-            findings
-                .push(Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated"));
+            findings.push(
+                Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated")
+                    .with_code(FindingCode::NoTables),
+            );
         }
         let extra = format!("source {}", subtask.id.source);
         checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
@@ -90,8 +94,10 @@ fn unmatched_binary_columns(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Findi
             table.table_def.iter().flat_map(|it| &it.columns).any(|it| listed.contains(&table.name, &it.name))
         })
     };
-    let warn =
-        |pattern| Finding::warn(format!("`{pattern}` in `binary-columns` matches no column of a replicated table"));
+    let warn = |pattern| {
+        Finding::warn(format!("`{pattern}` in `binary-columns` matches no column of a replicated table"))
+            .with_code(FindingCode::UnmatchedBinaryColumn)
+    };
     subtask.binary_columns.iter().filter(is_unmatched).map(warn).collect()
 }
 
@@ -100,11 +106,15 @@ fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
     let mut problems = Problems::default();
     for table in tables {
         if readable(&mut problems, table).and_then(engine_without_transactions).is_some() {
-            problems.add(CheckState::Warn, &table.name, NO_SNAPSHOT);
+            problems.add(CheckState::Warn, FindingCode::NoSnapshots, &table.name, NO_SNAPSHOT);
         }
     }
     let mut findings = problems.findings();
-    findings.extend(tables.is_empty().then(|| Finding::warn("`block-allow-list` matches no table of the source")));
+    findings.extend(
+        tables.is_empty().then(|| {
+            Finding::warn("`block-allow-list` matches no table of the source").with_code(FindingCode::NoTables)
+        }),
+    );
     Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
 }
 
@@ -114,24 +124,27 @@ fn engine_without_transactions(table: &Table) -> Option<&str> {
 
 /// The definition of a table that DM can read. For any other, it adds the problem.
 fn readable<'a>(problems: &mut Problems, source: &'a SourceTable) -> Option<&'a Table> {
-    let problem = match &source.table_def {
+    let (code, problem) = match &source.table_def {
         Ok(table) if !table.is_system_versioned() => return Some(table),
-        Ok(_) => "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in `block-allow-list`"
-            .to_owned(),
-        Err(error) => format!("the table definition cannot be parsed: {error}"),
+        Ok(_) => (
+            FindingCode::SystemVersioned,
+            "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in `block-allow-list`"
+                .to_owned(),
+        ),
+        Err(error) => (FindingCode::UnparsableTable, format!("the table definition cannot be parsed: {error}")),
     };
-    problems.add(CheckState::Fail, &source.name, problem);
+    problems.add(CheckState::Fail, code, &source.name, problem);
     None
 }
 
 /// Problems of tables. Tables with the same problem are named together.
 #[derive(Debug, Default)]
-struct Problems(BTreeMap<(CheckState, String), Vec<String>>);
+struct Problems(BTreeMap<(CheckState, String, FindingCode), Vec<String>>);
 
 impl Problems {
     /// `problem` must read correctly for one table and for several.
-    fn add(&mut self, severity: CheckState, table: impl ToString, problem: impl Into<String>) {
-        self.0.entry((severity, problem.into())).or_default().push(table.to_string());
+    fn add(&mut self, severity: CheckState, code: FindingCode, table: impl ToString, problem: impl Into<String>) {
+        self.0.entry((severity, problem.into(), code)).or_default().push(table.to_string());
     }
 
     /// The worst ones first.
@@ -140,7 +153,8 @@ impl Problems {
             [table] => format!("table {table}: {problem}"),
             tables => format!("{problem} ({} tables: {})", tables.len(), tables.join(", ")),
         };
-        let finding = |((severity, problem), tables)| Finding::new(severity, text(problem, tables));
+        let finding =
+            |((severity, problem, code), tables)| Finding::new(severity, text(problem, tables)).with_code(code);
         self.0.into_iter().rev().map(finding).collect()
     }
 }
@@ -152,11 +166,14 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     }
     let named = |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
     let all: Vec<String> = target.triggers.iter().map(named).collect();
-    Some(Finding::fail(format!(
-        "{HAS_TRIGGERS}, which would fire again on every row: {}. Save their definitions \
-         (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
-        all.join("; ")
-    )))
+    Some(
+        Finding::fail(format!(
+            "target tables have triggers, which would fire again on every row: {}. Save their definitions \
+             (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
+            all.join("; ")
+        ))
+        .with_code(FindingCode::TargetTriggers),
+    )
 }
 
 /// What happens to rows in the target when their parent rows change.
@@ -202,20 +219,20 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
     let Some(table) = readable(problems, source) else { return };
     if table.identity().is_none() {
         let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may scan the target table. Add a primary key if the table is large";
-        problems.add(CheckState::Warn, name, text);
+        problems.add(CheckState::Warn, FindingCode::NoRowIdentity, name, text);
     }
     if let Some(text) = foreign_keys(table, parents) {
         let severity = if parents == Parents::LoggedAndChecked { CheckState::Warn } else { CheckState::Success };
-        problems.add(severity, name, text);
+        problems.add(severity, FindingCode::ForeignKeys, name, text);
     }
     let Ok(at) = &source.target else { return };
     let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
     if let Some((severity, text)) = target.facts.wants_primary_keys.and_then(|it| primary_key(it, table, existing)) {
-        problems.add(severity, name, text);
+        problems.add(severity, FindingCode::PrimaryKeyRequired, name, text);
     }
     if target.facts.is_tidb {
         for text in translation::changed_values(table, existing) {
-            problems.add(CheckState::Warn, name, text);
+            problems.add(CheckState::Warn, FindingCode::ChangedValues, name, text);
         }
     }
     match target.tables.get(at) {
@@ -223,6 +240,7 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
         Some(Err(error)) => {
             problems.add(
                 CheckState::Fail,
+                FindingCode::UnparsableTable,
                 format!("{at} of the target"),
                 format!("the table definition cannot be parsed: {error}"),
             );
@@ -252,23 +270,24 @@ fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Optio
 
 fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
     let at = format!("{at} of the target");
-    let mut warn = |problem: String| problems.add(CheckState::Warn, &at, problem);
+    let mut warn = |code, problem: String| problems.add(CheckState::Warn, code, &at, problem);
     if let Some(engine) = engine_without_transactions(existing).filter(|_| !target.facts.is_tidb) {
-        warn(format!(
-            "the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"
-        ));
+        warn(
+            FindingCode::TargetWithoutTransactions,
+            format!("the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"),
+        );
     }
     let has = |table: &Table, column: &str| table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column));
     for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
-        warn(format!("column `{}` of the source is missing", column.name));
+        warn(FindingCode::MissingColumn, format!("column `{}` of the source is missing", column.name));
     }
     for column in existing.columns.iter().filter(|column| !has(table, &column.name)) {
         if !column.nullable && column.default.is_none() && column.generated.is_none() {
-            warn(format!("column `{}` is not in the source and has no default", column.name));
+            warn(FindingCode::ExtraColumn, format!("column `{}` is not in the source and has no default", column.name));
         }
     }
     if table.identity().is_some() && existing.identity().is_none() {
-        warn("no primary or unique key, although the source table has one".to_owned());
+        warn(FindingCode::TargetWithoutKey, "no primary or unique key, although the source table has one".to_owned());
     }
 }
 
@@ -310,8 +329,10 @@ fn clashes(is_sharded: bool, is_case_sensitive: bool, places: &BTreeMap<TableNam
         }
         for names in folded.into_values().filter(|names| names.len() > 1) {
             let names: Vec<String> = names.into_iter().map(ToString::to_string).collect();
-            findings
-                .push(Finding::fail(format!("[code=26001] target names differ by case only: {}", names.join(", "))));
+            findings.push(
+                Finding::fail(format!("[code=26001] target names differ by case only: {}", names.join(", ")))
+                    .with_code(FindingCode::NamesDifferByCase),
+            );
         }
     }
     findings
@@ -370,9 +391,9 @@ mod tests {
     fn all_tables_of_one_problem_come_in_one_finding() {
         let mut problems = Problems::default();
         for table in ["a.x", "a.y", "b.z"] {
-            problems.add(CheckState::Warn, table, "no key");
+            problems.add(CheckState::Warn, FindingCode::NoRowIdentity, table, "no key");
         }
-        problems.add(CheckState::Fail, "a.y", "it cannot be read");
+        problems.add(CheckState::Fail, FindingCode::UnparsableTable, "a.y", "it cannot be read");
         let texts: Vec<String> = problems.findings().into_iter().map(|finding| finding.short_error).collect();
         assert_eq!(texts, ["table a.y: it cannot be read", "no key (3 tables: a.x, a.y, b.z)"]);
     }

@@ -9,7 +9,7 @@ use dm_mysql::scratch_schema::CreateAnswer;
 
 use crate::{
     dry_run::Trials,
-    verdict::{CheckState, Finding},
+    verdict::{CheckState, Finding, FindingCode},
 };
 
 /// A default names a sequence, or its schema, which the copy creates before the table.
@@ -30,6 +30,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
         findings.push(Finding {
             instruction: "Create them in the target yourself, or exclude them with `block-allow-list`.".to_owned(),
             ..Finding::new(CheckState::Fail, format!("these cannot be created in the target: {}", refused.join("; ")))
+                .with_code(FindingCode::NotCreatable)
         });
     }
     findings.extend(trials.failure.as_ref().map(|error| {
@@ -37,6 +38,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
             "CREATE TABLE was not tried in the target; this check needs CREATE and DROP on `dm_precheck_%`.*: {}",
             Chain(error)
         ))
+        .with_code(FindingCode::NotTried)
     }));
     findings
 }

@@ -1,15 +1,18 @@
 //! The results of a task's precheck, in the text and JSON format of the original DM.
 
+mod code;
 mod selection;
 
 use std::collections::BTreeSet;
 
 use dm_model::{
     Provider,
-    error::{Class, Code, Level, Report, Retry, Scope},
+    error::{Class, Code, Coded, Level, Report, Retry, Scope},
     server::check::Violation,
 };
 use serde::Serialize;
+
+pub use self::code::FindingCode;
 
 const PASSED: &str = "pre-check is passed. ";
 
@@ -34,6 +37,8 @@ pub enum CheckState {
 pub struct Finding {
     /// `Success` for a note, which needs no action.
     pub severity: CheckState,
+    #[serde(skip)]
+    pub code: FindingCode,
     pub short_error: String,
     #[serde(rename = "self", skip_serializing_if = "String::is_empty")]
     pub own: String,
@@ -55,7 +60,14 @@ impl Finding {
     /// A setting of a server that `provider` runs, with its fix.
     pub(crate) fn of_violation(violation: &Violation, provider: Option<Provider>) -> Self {
         let severity = if violation.is_warning() { CheckState::Warn } else { CheckState::Fail };
-        Self::new(severity, violation.to_string()).with_instruction(violation.fix(provider).to_string())
+        Self::new(severity, violation.to_string())
+            .with_code(FindingCode::Error(violation.code().number))
+            .with_instruction(violation.fix(provider).to_string())
+    }
+
+    /// Distinguishes the finding from the other kinds that its check reports.
+    pub(crate) fn with_code(self, code: FindingCode) -> Self {
+        Self { code, ..self }
     }
 
     /// Adds the next step for the user. A statement to paste comes last, after `run: `.
@@ -71,6 +83,7 @@ impl Finding {
     pub fn new(severity: CheckState, text: impl Into<String>) -> Self {
         Self {
             severity,
+            code: FindingCode::General,
             short_error: text.into(),
             own: String::new(),
             other: String::new(),
@@ -300,6 +313,22 @@ mod tests {
         assert_eq!(json["results"][0]["errors"][0]["severity"], "fail");
         assert_eq!(json["summary"]["failed"], 1);
         assert_eq!(json["summary"]["successful"], 1);
+    }
+
+    #[test]
+    fn findings_are_similar_by_their_code_and_not_by_their_text() {
+        let warn = |code, text| Finding::warn(text).with_code(code);
+        let findings = vec![
+            warn(FindingCode::MissingColumn, "one wording"),
+            warn(FindingCode::MissingColumn, "quite another"),
+            warn(FindingCode::ExtraColumn, "one wording"),
+        ];
+        let shown = PrecheckResult::new(vec![check(findings)], FindingLimits::of(10, 2)).shown();
+        let expected = [
+            warn(FindingCode::MissingColumn, "one wording (and 1 more like this)"),
+            warn(FindingCode::ExtraColumn, "one wording"),
+        ];
+        assert_eq!(shown[0].findings, expected);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use dm_model::{
     server::check::{self, Fix, Violation},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
-use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingLimits, progress::Prechecks, tables::HAS_TRIGGERS};
+use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingCode, FindingLimits, progress::Prechecks};
 use dm_preflight::grants::{Account, Databases, Duty};
 use futures::{FutureExt, future::BoxFuture};
 
@@ -122,8 +122,7 @@ impl Candidate {
         let result = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump).await;
         let result = result.map_err(|unreachable| unreachable.error)?;
         let findings = result.checks().iter().flat_map(|check| &check.findings);
-        let failures =
-            findings.filter(|it| it.severity == CheckState::Fail && !it.short_error.starts_with(HAS_TRIGGERS));
+        let failures = findings.filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
         Ok(failures.map(|it| (Problem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
     }
 }

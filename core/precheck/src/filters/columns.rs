@@ -9,7 +9,7 @@ use dm_projection::{Error, IgnoredColumns, Projection};
 
 use crate::{
     gather::{Both, GatheredTarget, SourceTable},
-    verdict::{Check, CheckState, Finding},
+    verdict::{Check, CheckState, Finding, FindingCode},
 };
 
 /// `None` for a subtask without such rules.
@@ -24,7 +24,11 @@ pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, see
         errors.extend(rules.check_list(&Vec::from_iter(tables.iter().map(|it| &it.name)), &[]).err());
     }
     errors.extend(uncovered_shards(&rules, &tables));
-    let refusal = |error: &Error| Finding::fail(error.to_string()).with_instruction(error.code().workaround);
+    let refusal = |error: &Error| {
+        Finding::fail(error.to_string())
+            .with_code(FindingCode::Error(error.code().number))
+            .with_instruction(error.code().workaround)
+    };
     let mut findings: Vec<Finding> = errors.iter().map(refusal).collect();
     if let Ok(target) = &seen.target {
         let former = former.map(|it| rules_of(it).unwrap_or_default());
@@ -87,7 +91,12 @@ fn in_target(
             };
             let text = format!("{name} in the target has the ignored column `{column}`; DM does not erase its values");
             let instruction = format!("{step} in the target run: {}", drops(&projection, name, there));
-            findings.insert(text.clone(), Finding::new(severity, text).with_instruction(instruction));
+            findings.insert(
+                text.clone(),
+                Finding::new(severity, text)
+                    .with_code(FindingCode::IgnoredColumnInTarget)
+                    .with_instruction(instruction),
+            );
         }
         for key in table.table_def.iter().flat_map(|source| projection.colliding_keys(source, there)) {
             let key = quote_identifier(&key.name);
@@ -95,7 +104,10 @@ fn in_target(
                 "without the ignored columns, distinct rows collide in unique key {key} of {name} in the target"
             );
             let instruction = format!("In the target run: ALTER TABLE {name} DROP INDEX {key};");
-            findings.insert(text.clone(), Finding::fail(text).with_instruction(instruction));
+            findings.insert(
+                text.clone(),
+                Finding::fail(text).with_code(FindingCode::CollidingKey).with_instruction(instruction),
+            );
         }
     }
     findings.into_values().collect()

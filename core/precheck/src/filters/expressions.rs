@@ -7,7 +7,7 @@ use dm_expression::Error;
 
 use crate::{
     gather::GatheredSource,
-    verdict::{Check, Finding},
+    verdict::{Check, Finding, FindingCode},
 };
 
 /// `None` for a subtask without such filters.
@@ -20,7 +20,10 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
         let table =
             source.tables.iter().find(|table| filter.is_about(&table.name, source.facts.lower_case_table_names == 0));
         let Some(table_def) = table.and_then(|table| table.table_def.as_ref().ok()) else {
-            findings.push(Finding::warn(format!("{about}: the task replicates no such table at present")));
+            findings.push(
+                Finding::warn(format!("{about}: the task replicates no such table at present"))
+                    .with_code(FindingCode::UnmatchedFilter),
+            );
             continue;
         };
         for expression in filter.old.iter().chain(&filter.new) {
@@ -29,9 +32,12 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
                     Finding::warn(format!(
                         "{about}: a column's collation ignores case, and so do comparisons here and in MySQL. DM compares \
                          bytes; `BINARY column` does that here"
-                    ))
+                    )).with_code(FindingCode::CaseInsensitiveFilter)
                 }),
-                Err(error @ Error::UnknownColumn { .. }) => Some(Finding::warn(format!("{about} leaves out nothing: {error}"))),
+                Err(error @ Error::UnknownColumn { .. }) => {
+                    let text = format!("{about} leaves out nothing: {error}");
+                    Some(Finding::warn(text).with_code(FindingCode::UnknownFilterColumn))
+                }
                 Err(error @ Error::Refused { .. }) => Some(Finding::fail(format!("{about}: {error}"))),
             });
         }

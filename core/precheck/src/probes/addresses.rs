@@ -6,7 +6,7 @@ use dm_mysql::{Connector, Purpose, ServerFacts, binlog_gap::BinlogSettings, fact
 use futures::future::join_all;
 
 use super::Findings;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingCode};
 
 pub(super) fn probe(db: &DbConfig) -> Option<super::Probe<'_>> {
     let desc = "check whether each address could take over";
@@ -18,7 +18,10 @@ async fn check(db: &DbConfig) -> Findings {
     let answers = join_all(servers.iter().map(inspect)).await;
     for (address, answer) in servers.iter().map(DbConfig::address).zip(answers) {
         match answer {
-            Err(error) => findings.push(Finding::warn(format!("not checked ({address}): {}", Chain(&error)))),
+            Err(error) => findings.push(
+                Finding::warn(format!("not checked ({address}): {}", Chain(&error)))
+                    .with_code(FindingCode::UnreachableAddress),
+            ),
             Ok((facts, _)) if facts.is_tidb => {}
             Ok((facts, problem)) => {
                 findings.extend(problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))));
@@ -31,7 +34,10 @@ async fn check(db: &DbConfig) -> Findings {
                     } else {
                         continue;
                     };
-                    findings.push(Finding::fail(format!("{other} and {address} have the same {shared}")));
+                    findings.push(
+                        Finding::fail(format!("{other} and {address} have the same {shared}"))
+                            .with_code(FindingCode::SharedServerId),
+                    );
                 }
                 seen.push((address, facts));
             }

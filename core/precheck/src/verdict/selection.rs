@@ -1,11 +1,8 @@
-//! Chooses the findings to print. Similar findings are grouped first, so that many of one kind hide no other kind.
+//! Chooses the findings to print. They are grouped by check and code first, so that many of one kind hide no other kind.
 
 use std::collections::BTreeMap;
 
-use super::{Check, CheckState, Finding, FindingLimits};
-
-/// Findings of a check are similar if they begin with this many equal words, apart from names and numbers.
-const N_WORDS: usize = 6;
+use super::{Check, CheckState, FindingLimits};
 
 /// Removes the findings beyond `limits`. Every group gets its first finding before any gets its second, and the last
 /// one that remains of a group counts the others. Notes and notices go only with a limit of 0 warnings.
@@ -15,7 +12,7 @@ pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check
         let mut groups: BTreeMap<_, Vec<(usize, usize)>> = BTreeMap::new();
         for (check_idx, check) in checks.iter().enumerate().filter(|(_, it)| !it.is_notice) {
             for (idx, finding) in check.findings.iter().enumerate().filter(|(_, it)| it.severity == severity) {
-                groups.entry((check.name, kind(finding))).or_default().push((check_idx, idx));
+                groups.entry((check.name, finding.code)).or_default().push((check_idx, idx));
             }
         }
         let mut ranked = Vec::from_iter(groups.values().flat_map(|group| group.iter().copied().enumerate()));
@@ -38,10 +35,4 @@ pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check
         check.findings.retain(|it| it.severity == CheckState::Fail);
     }
     checks
-}
-
-fn kind(finding: &Finding) -> String {
-    let words = finding.short_error.split('`').step_by(2).flat_map(str::split_whitespace);
-    let words = words.filter(|word| *word != "table" && word.chars().all(char::is_alphabetic));
-    words.take(N_WORDS).collect()
 }

@@ -8,7 +8,7 @@ use dm_migration::{
     start::{History, Intent, decide},
 };
 use dm_model::{TableName, error::Report};
-use dm_precheck::{Check, CheckState, FindingLimits};
+use dm_precheck::{Check, CheckState, FindingCode, FindingLimits};
 use dm_preflight::{Passed, Server, Servers};
 use dm_proto::pb::{self, SourceOp, master_server::Master};
 use dm_rules::block_allow::BlockAllowList;
@@ -169,7 +169,8 @@ fn findings(check: &Check) -> Vec<Finding> {
             CheckState::Warn => Severity::Warning,
             CheckState::Success => Severity::Note,
         };
-        Finding { severity, code: 0, text: parts.join(": "), fix }
+        let code = if let FindingCode::Error(number) = it.code { number.cast_signed() } else { 0 };
+        Finding { severity, code, text: parts.join(": "), fix }
     };
     check.findings.iter().map(convert).collect()
 }
