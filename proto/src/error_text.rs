@@ -25,6 +25,11 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// The code with which an error text begins. Unlike [`parse`], it does not look at an error that the text quotes.
+pub fn code(text: &str) -> Option<u32> {
+    text.strip_prefix("[code=")?.split([':', ']']).next()?.parse().ok()
+}
+
 /// Parses `[code=…], Message: …, RawCause: …, Workaround: …`. Returns `None` for any other text.
 pub fn parse(text: &str) -> Option<ProcessError> {
     let (context, rest) = text.split_once("[code=")?;

@@ -1,5 +1,6 @@
 //! HTTP requests and responses as plain values.
 
+use dm_proto::error_text;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
@@ -58,8 +59,7 @@ impl Request<'_> {
 impl Response {
     /// DM's `{error_msg, error_code}` for an error text. The code is 0 if the text has none.
     pub fn error(status: u16, text: &str) -> Self {
-        let code = text.strip_prefix("[code=").and_then(|rest| rest.split([':', ']']).next()?.parse::<u32>().ok());
-        Self::json(status, &json!({"error_msg": text, "error_code": code.unwrap_or(0)}))
+        Self::json(status, &json!({"error_msg": text, "error_code": error_text::code(text).unwrap_or(0)}))
     }
 
     pub(crate) fn empty(status: u16) -> Self {

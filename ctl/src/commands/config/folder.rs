@@ -10,7 +10,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
+use dm_proto::{
+    error_text,
+    pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest},
+};
 
 use crate::{
     app::Globals,
@@ -20,8 +23,8 @@ use crate::{
 
 const SOURCES: &str = "sources";
 const TASKS: &str = "tasks";
-const SOURCE_EXISTS: &str = "[code=46007:";
-const TASK_EXISTS: &str = "[code=46014:";
+const SOURCE_EXISTS: u32 = 46007;
+const TASK_EXISTS: u32 = 46014;
 
 pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.list_configs(ListConfigsRequest {}).await)?;
@@ -51,7 +54,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         let request =
             OperateSourceRequest { op: SourceOp::StartSource.into(), config: vec![text], ..Default::default() };
         let response = rpc(client.operate_source(request).await)?;
-        if !response.result && !response.msg.starts_with(SOURCE_EXISTS) {
+        if !response.result && error_text::code(&response.msg) != Some(SOURCE_EXISTS) {
             bail!("fail to create sources: {path}: {}", response.msg);
         }
         out::line(&format!("{path}: {}", if response.result { "created" } else { "exists already" }));
@@ -59,7 +62,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
     for (path, task) in tasks {
         let response =
             start_task::start(&client, &path, StartTaskRequest { task: task.clone(), ..Default::default() }).await?;
-        if response.msg.starts_with(TASK_EXISTS) {
+        if error_text::code(&response.msg) == Some(TASK_EXISTS) {
             out::line(&format!("{path}: exists already"));
             continue;
         }

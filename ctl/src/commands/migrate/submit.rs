@@ -10,10 +10,13 @@ use dm_migration::{
     files::{arguments_of, with_login_of, with_read_replica_of},
     start::Start,
 };
-use dm_proto::pb::{
-    CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse, OperateCutoverRequest, OperateSourceRequest,
-    OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse,
-    TaskOp, UpdateTaskRequest, master_client::MasterClient,
+use dm_proto::{
+    error_text,
+    pb::{
+        CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse, OperateCutoverRequest, OperateSourceRequest,
+        OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse,
+        TaskOp, UpdateTaskRequest, master_client::MasterClient,
+    },
 };
 use dm_runtime::token::TokenChannel;
 
@@ -111,11 +114,11 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
 
 /// A new cluster refuses a shard merge until its leader has raised the cluster version, shortly after the start.
 async fn start_task(master: &mut Master, request: StartTaskRequest) -> Result<StartTaskResponse> {
-    const CLUSTER_VERSION_TOO_LOW: &str = "[code=60418:";
+    const CLUSTER_VERSION_TOO_LOW: u32 = 60418;
     const N_RETRIES: u32 = 20;
     for _ in 0..N_RETRIES {
         let response = rpc(master.start_task(request.clone()).await)?;
-        if !response.msg.starts_with(CLUSTER_VERSION_TOO_LOW) {
+        if error_text::code(&response.msg) != Some(CLUSTER_VERSION_TOO_LOW) {
             return Ok(response);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

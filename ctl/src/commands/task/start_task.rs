@@ -2,7 +2,10 @@
 
 use anyhow::Result;
 use dm_config::TaskConfig;
-use dm_proto::pb::{StartTaskRequest, StartTaskResponse, master_client::MasterClient};
+use dm_proto::{
+    error_text,
+    pb::{StartTaskRequest, StartTaskResponse, master_client::MasterClient},
+};
 use dm_runtime::token::TokenChannel;
 
 use super::check_task::with_progress;
@@ -14,7 +17,7 @@ use crate::{
     view::outcome,
 };
 
-const PLAN_NOT_SHOWN: &str = "[code=60665:";
+const PLAN_NOT_SHOWN: u32 = 60665;
 const SAMPLE: &str = include_str!("sample.yaml");
 
 pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOutput> {
@@ -56,7 +59,7 @@ pub(crate) async fn start(
         rpc(with_progress(master.clone(), file, master.clone().start_task(request)).await)
     };
     let response = ask(String::new()).await?;
-    if !response.msg.starts_with(PLAN_NOT_SHOWN) {
+    if error_text::code(&response.msg) != Some(PLAN_NOT_SHOWN) {
         return Ok(response);
     }
     out::complain(&format!("Taking over from DM. Nothing is written yet.\n{}", response.check_result));

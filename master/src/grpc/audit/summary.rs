@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use dm_access::audit::Outcome;
 use dm_model::shell_word;
+use dm_proto::error_text;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, Value};
 use serde::Deserialize;
@@ -195,8 +196,7 @@ pub(crate) fn outcome(method: &str, response: &impl Message) -> Outcome {
 
 /// The outcome for an error text in DM's format.
 fn failure(text: &str) -> Outcome {
-    let code = text.strip_prefix("[code=").and_then(|rest| rest.split(':').next()?.parse().ok());
-    Outcome::Failed(code.unwrap_or_default())
+    Outcome::Failed(error_text::code(text).unwrap_or_default())
 }
 
 fn first_failure(message: &DynamicMessage) -> Option<Outcome> {

@@ -13,6 +13,8 @@ use crate::{
 
 /// Further findings of an item are folded.
 const N_OPEN_FINDINGS: usize = 3;
+/// The codes of a write block that would also stop other clients, or events outside the migration.
+const NEED_CONSENT: [u32; 2] = [61501, 61506];
 
 /// `options`: the cutover that the surrounding form plans. Without it, the items have no controls.
 pub(super) fn items(frame: &Frame, task: &str, list: &pb::CutoverChecklist, options: Option<&Action>) -> Markup {
@@ -21,7 +23,7 @@ pub(super) fn items(frame: &Frame, task: &str, list: &pb::CutoverChecklist, opti
 
 /// Whether a fix of the item is `--stop-others`.
 pub(super) fn needs_consent(item: &pb::CutoverItem) -> bool {
-    item.findings.iter().any(|it| it.fix.contains("--stop-others"))
+    item.findings.iter().any(|it| NEED_CONSENT.contains(&it.code))
 }
 
 /// A finding's text and fix. A command gets a button if the console can execute it.
