@@ -22,8 +22,7 @@ use crate::{
         goal::{Goal, Proof, not_validated},
         lag,
         problem::{Problem, list},
-        results::{self, NO_RESULT},
-        spot_check,
+        results, spot_check,
     },
 };
 
@@ -61,10 +60,10 @@ pub async fn check(
 ) -> Result<Data> {
     let mut proof = Box::pin(Proof::connect(migration)).await?;
     let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
-    let tables = results::read(migration, inventory, &mut proof.validators).await?;
+    let compared = results::read(migration, inventory, &mut proof.validators).await?;
     if findings.is_empty() {
         // The validator has not listed these tables yet, or has discarded their results a moment ago.
-        let missing = list(tables.iter().filter(|it| it.msg == NO_RESULT).map(|it| &it.table));
+        let missing = list(&compared.pending);
         let severity = if effort == Effort::Stored { Severity::Pending } else { Severity::Fatal };
         findings.extend(missing.map(|tables| Problem::Incomplete { tables }.to_finding(severity)));
     }
@@ -73,20 +72,26 @@ pub async fn check(
             Effort::Stored => STORED_PATIENCE,
             Effort::Compare => Duration::from_millis(migration.options.timeout_ms),
         };
-        let found =
-            spot_check::one_sided(&mut proof, migration, cluster, (inventory, &tables), Instant::now() + patience);
+        let found = spot_check::one_sided(
+            &mut proof,
+            migration,
+            cluster,
+            (inventory, &compared.tables),
+            Instant::now() + patience,
+        );
         let (names, is_confirmed) = Box::pin(found).await?;
         let severity = if is_confirmed || effort == Effort::Compare { Severity::Fatal } else { Severity::Pending };
         let emptied = list(names).map(|tables| Problem::Emptied { tables }.to_finding(severity));
         findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
     }
-    findings.extend(results::findings(migration, &tables, &proof.validators));
+    findings.extend(results::findings(migration, &compared, &proof.validators));
     let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
     let unwatched = unwatched(inventory, &statuses);
     let is_watched = unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
     findings.extend(unwatched.map(|it| it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))));
     findings.extend(Box::pin(warnings(migration, inventory)).await?);
 
+    let tables = compared.tables;
     let equal = || tables.iter().filter(|it| it.result() == TableResult::Equal);
     let n_rows: u64 = equal().map(|it| it.source_rows).sum();
     let mut summary =

@@ -140,8 +140,8 @@ async fn require_equal(proof: &mut Proof, migration: &Migration, inventory: &Inv
     if proof.validators.iter().all(|it| is_clean(&it.status)) {
         return Ok(());
     }
-    let tables = results::read(migration, inventory, &mut proof.validators).await?;
-    let mut findings = results::findings(migration, &tables, &proof.validators);
+    let compared = results::read(migration, inventory, &mut proof.validators).await?;
+    let mut findings = results::findings(migration, &compared, &proof.validators);
     findings.retain(|it| it.severity == Severity::Fatal || !is_accepted);
     Failure::unless_empty(findings)
 }

@@ -1,6 +1,6 @@
 //! Turns the validators' records of source tables into a result for each target table, and those into findings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::shell_word;
@@ -15,15 +15,21 @@ use crate::{
     },
 };
 
-/// The message of a table that waiting will give a result.
-pub(crate) const NO_RESULT: &str = "validation has no current result yet";
+const NO_RESULT: &str = "validation has no current result yet";
 
-/// The result of each target table, which is the worst of its shards', in the order of the inventory.
+/// What the validators have stored about the target tables.
+pub(crate) struct Results {
+    /// The result of each table, which is the worst of its shards', in the order of the inventory.
+    pub(crate) tables: Vec<ComparedTable>,
+    /// The names of those that are not compared yet, and that will get a result by waiting.
+    pub(crate) pending: BTreeSet<String>,
+}
+
 pub(crate) async fn read(
     migration: &Migration,
     inventory: &Inventory,
     validators: &mut [Validator],
-) -> Result<Vec<ComparedTable>> {
+) -> Result<Results> {
     let mut records = BTreeMap::new();
     for (source_idx, Validator { store, .. }) in validators.iter_mut().enumerate() {
         let tables = store.tables().await?;
@@ -40,39 +46,43 @@ pub(crate) async fn read(
             records.insert((source_idx, table.source.clone()), table);
         }
     }
+    let mut pending = BTreeSet::new();
     let results = inventory.tables.values().map(|table| {
         let mut compared = ComparedTable { table: table.name.to_string(), ..ComparedTable::default() };
         compared.set_result(TableResult::Equal);
+        let mut is_pending = false;
         for shard in &table.shards {
             let record = records.get(&(shard.source_idx, shard.name.clone()));
             compared.source_tables.push(format!("{}: {}", migration.sources[shard.source_idx].id(), shard.name));
             compared.source_rows += record.map_or(0, |it| it.n_rows);
             compared.notes.extend(record.into_iter().flat_map(|it| it.notes.clone()));
             let (result, reason) = match record.filter(|it| !it.is_outdated()).map(|it| &it.state) {
-                _ if migration.skips(&table.name) => (TableResult::NotCompared, "left out by --skip"),
+                _ if migration.skips(&table.name) => (TableResult::NotCompared, Some("left out by --skip")),
                 Some(TableState::Compared) => continue,
-                Some(TableState::Different(reason)) => (TableResult::Different, reason.as_str()),
-                Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, reason.as_str()),
-                Some(TableState::Pending) | None => (TableResult::NotCompared, NO_RESULT),
+                Some(TableState::Different(reason)) => (TableResult::Different, Some(reason.as_str())),
+                Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, Some(reason.as_str())),
+                Some(TableState::Pending) | None => (TableResult::NotCompared, None),
             };
             // `--accept data` must not pass a shard without a result because another one cannot be compared.
-            if result == TableResult::Different
-                || (compared.result() != TableResult::Different && compared.msg != NO_RESULT)
-            {
+            if result == TableResult::Different || (compared.result() != TableResult::Different && !is_pending) {
                 compared.set_result(result);
-                reason.clone_into(&mut compared.msg);
+                is_pending = reason.is_none();
+                reason.unwrap_or(NO_RESULT).clone_into(&mut compared.msg);
             }
         }
+        pending.extend(is_pending.then(|| compared.table.clone()));
         compared.notes.sort();
         compared.notes.dedup();
         compared
     });
-    Ok(results.collect())
+    let tables = results.collect();
+    Ok(Results { tables, pending })
 }
 
-/// About the tables that differ or cannot be compared. Those with [`NO_RESULT`] are left to the caller.
-pub(crate) fn findings(migration: &Migration, tables: &[ComparedTable], validators: &[Validator]) -> Vec<Finding> {
-    let having = |result| tables.iter().filter(move |it| it.result() == result && it.msg != NO_RESULT);
+/// About the tables that differ or cannot be compared. The pending ones are left to the caller.
+pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[Validator]) -> Vec<Finding> {
+    let Results { tables, pending } = results;
+    let having = |result| tables.iter().filter(move |it| it.result() == result && !pending.contains(&it.table));
     let is_cut_over = validators.iter().any(|it| it.is_cut_over);
     let different = list(having(TableResult::Different).map(|it| &it.table)).map(|tables| {
         let finding = Problem::Different { tables, is_cut_over }.to_finding(Severity::Fatal);
