@@ -50,7 +50,9 @@ pub enum Measured<'a> {
         running: &'a [(TableName, IndexBuild)],
     },
     /// The full copy waits for these sessions of the source.
-    CopyBlocked(&'a str),
+    CopyBlocked(String),
+    /// The full copy waits for the read replica that the text describes.
+    CopyAwaitsReplica(String),
     Copying(Copying<'a>),
     /// A round after the first, or the index builds after the last. The first field describes that work.
     InRound(Box<Self>, Replication<'a>),
@@ -89,19 +91,19 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             Bottleneck::new(Cause::Copy, "The worker checks all files of the dump before it loads the first row.")
         }
         Measured::Indexing { n_done, n_tables, running } => indexes::explain(*n_done, *n_tables, running),
-        Measured::CopyBlocked(awaited) => {
-            let advice = if awaited.starts_with("the replica ") {
-                "If it does not catch up, check SHOW REPLICA STATUS there."
-            } else {
-                "Let these sessions finish, or kill them."
-            };
-            Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {awaited}.")).advise(advice)
+        Measured::CopyBlocked(sessions) => copy_waits_for(sessions).advise("Let these sessions finish, or kill them."),
+        Measured::CopyAwaitsReplica(replica) => {
+            copy_waits_for(replica).advise("If it does not catch up, check SHOW REPLICA STATUS there.")
         }
         Measured::Copying(copying) => copying.explain(),
         Measured::InRound(copy, replication) => rounds::in_round(explain(copy), replication),
         Measured::BetweenRounds(replication) => rounds::between(replication),
         Measured::Replicating(replication) => replication.explain(),
     }
+}
+
+fn copy_waits_for(awaited: &str) -> Bottleneck {
+    Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {awaited}."))
 }
 
 /// Removes `startLocation: […], endLocation: […]: ` from a text that quotes an error of replication.

@@ -41,7 +41,7 @@ async fn start_long_select(pair: &Pair) -> Result<u32> {
 }
 
 async fn until_blocked_on(run: &Run, whom: &str) -> Result<()> {
-    run.until_view(whom, |view| view.copy_blocked_on.as_ref().is_some_and(|text| text.contains(whom))).await
+    run.until_view(whom, |view| view.copy_blocked_on.as_ref().is_some_and(|wait| wait.to_string().contains(whom))).await
 }
 
 async fn finish(pair: &Pair, run: Run) -> Result<()> {

@@ -178,8 +178,8 @@ pub(crate) async fn open(
     consistency: SnapshotConsistency,
     tables: &[TableName],
 ) -> Result<ReadView, Error> {
-    let show = |blocked_on: Option<String>| match blocked_on {
-        Some(blockers) => cell.announce(|view| view.copy_blocked_on = Some(blockers)),
+    let show = |blocked_on: Option<read_view::Wait>| match blocked_on {
+        Some(wait) => cell.announce(|view| view.copy_blocked_on = Some(wait)),
         None => cell.update(|view| view.copy_blocked_on = None),
     };
     Ok(read_view::open(source, n, consistency, tables, &show).await?)

@@ -11,6 +11,7 @@ mod error;
 mod on_replica;
 pub mod prepared_xa;
 mod read_lock;
+mod wait;
 
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
-pub use self::error::Error;
 use self::read_lock::{LockOutcome, ReadLock};
+pub use self::{error::Error, wait::Wait};
 use crate::source::Source;
 
 /// A consistent snapshot of the source: connections with one snapshot position.
@@ -52,7 +53,7 @@ pub async fn open(
     n: usize,
     consistency: SnapshotConsistency,
     tables: &[TableName],
-    show: &(dyn Fn(Option<String>) + Sync),
+    show: &(dyn Fn(Option<Wait>) + Sync),
 ) -> Result<ReadView, Error> {
     let mut lock = ReadLock::new(&source.rows, consistency, tables, show);
     loop {
@@ -100,7 +101,7 @@ async fn try_open(
     let location = match lock.acquire(&mut readers[0], &server).await? {
         LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, facts).await {
             Err(error) if error.retry() == Retry::Backoff => {
-                lock.show(format!("a snapshot that starts within 1 s of the read lock ({})", Chain(&error)));
+                lock.show(Wait::Snapshot { cause: Chain(&error).to_string() });
                 return Ok(None);
             }
             location => location?,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dm_feed::read_view::Wait;
 use dm_insight::explain::{Bottleneck, Cause, Copying, DetachedGroup, Measured, Replication, explain};
 use dm_model::{Stage, UnixMillis};
 
@@ -37,7 +38,8 @@ fn copy(view: &StatusView) -> Measured<'_> {
             n_tables: load.indexes.total_tables,
             running: &load.indexes.running,
         },
-        (Some(sessions), _) => Measured::CopyBlocked(sessions),
+        (Some(wait @ Wait::Replica { .. }), _) => Measured::CopyAwaitsReplica(wait.to_string()),
+        (Some(wait @ (Wait::Sessions(_) | Wait::Snapshot { .. })), _) => Measured::CopyBlocked(wait.to_string()),
         (None, Some(load)) => Measured::Copying(Copying {
             time_left: load.eta_seconds.map(Duration::from_secs),
             profile: load.profile,

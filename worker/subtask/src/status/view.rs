@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dm_feed::read_view::Wait;
 use dm_insight::{
     explain::{CopyProfile, IndexBuild},
     profile::Profile,
@@ -241,7 +242,7 @@ pub struct StatusView {
     /// Replication while the unit is `Load`; see [`replication`](Self::replication).
     pub between_rounds: Option<SyncView>,
     /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
-    pub copy_blocked_on: Option<String>,
+    pub copy_blocked_on: Option<Wait>,
     pub addresses: AddressesInUse,
     pub progress: ProgressView,
     /// How long the source keeps the binlog from [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.

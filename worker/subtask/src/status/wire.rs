@@ -81,7 +81,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         copy_restarts: copy_restarts(view),
         source_address: view.addresses.source.clone(),
         target_address: view.addresses.target.clone(),
-        copy_blocked_on: view.copy_blocked_on.clone(),
+        copy_blocked_on: view.copy_blocked_on.as_ref().map(ToString::to_string),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
     }

@@ -16,7 +16,7 @@ use dm_mysql::{
 };
 use tracing::info;
 
-use super::{Error, ReadLock, ReadView};
+use super::{Error, ReadLock, ReadView, Wait};
 use crate::{
     Source,
     direct::{Dump, DumpStart},
@@ -49,7 +49,7 @@ pub(super) async fn try_open(
     let mut gtids = GtidSet::empty(source.flavor);
     for _ in 0..TRIES {
         let start = start(&mut pair).await?;
-        let show = || lock.show(format!("the replica {}:{}, which is catching up", config.host, config.port));
+        let show = || lock.show(Wait::Replica { address: format!("{}:{}", config.host, config.port) });
         pair.catch_up(CATCH_UP_LIMIT, show).await?;
         pair.check_tables(&tables).await?;
         let opened = Box::pin(super::try_open(&source.rows, pair.replica.facts(), n, consistency, lock)).await?;

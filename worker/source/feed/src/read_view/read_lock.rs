@@ -15,7 +15,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::error::Error;
+use super::{Error, Wait};
 
 /// For the whole statement. The server's own timeouts apply to each table separately.
 const ACQUIRE_LIMIT: Duration = Duration::from_millis(800);
@@ -50,7 +50,7 @@ pub(super) struct ReadLock<'a> {
     source: &'a Connector,
     consistency: SnapshotConsistency,
     tables: &'a [TableName],
-    show: &'a (dyn Fn(Option<String>) + Sync),
+    show: &'a (dyn Fn(Option<Wait>) + Sync),
     pauses: Pauses,
     n_failed: u32,
 }
@@ -60,7 +60,7 @@ impl<'a> ReadLock<'a> {
         source: &'a Connector,
         consistency: SnapshotConsistency,
         tables: &'a [TableName],
-        show: &'a (dyn Fn(Option<String>) + Sync),
+        show: &'a (dyn Fn(Option<Wait>) + Sync),
     ) -> Self {
         Self { source, consistency, tables, show, pauses: PAUSES, n_failed: 0 }
     }
@@ -106,7 +106,7 @@ impl<'a> ReadLock<'a> {
         }
         blockers.dedup();
         blockers.truncate(MAX_BLOCKERS_SHOWN);
-        self.show(blockers.join(", "));
+        self.show(Wait::Sessions(blockers));
         Ok(LockOutcome::Busy)
     }
 
@@ -117,8 +117,8 @@ impl<'a> ReadLock<'a> {
     }
 
     /// Shows in the status what the copy waits for.
-    pub(super) fn show(&self, blocked_on: String) {
-        info!(blocked_on, "the copy waits for a read view");
+    pub(super) fn show(&self, blocked_on: Wait) {
+        info!(%blocked_on, "the copy waits for a read view");
         (self.show)(Some(blocked_on));
     }
 
