@@ -10,14 +10,12 @@ use crate::alter::parse;
 use crate::cohort::Cohort;
 use crate::ddl::Text;
 use crate::draft::{CohortObstacle, Draft, WaitCause};
-use crate::operator::{DdlKind, LockView, Shard, Unlock, shortened, some_of};
+use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
 const EXECUTE: Unlock = Unlock::Execute { member: None };
-// Views are in the replicated state, where only these parts of their reason distinguish the two cases.
 const MINORITY: &str =
     " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
-const AT_OTHER_DDL: &str = "waits at another DDL";
 
 impl LockView {
     /// The waiting DDL as the missing shard `table` has to run it in its source.
@@ -25,8 +23,12 @@ impl LockView {
     /// `None` if that would not end the wait, as when the shards contradict each other. Also `None` if the statements
     /// are truncated, or name another table, whose name in that source is not known, or would delete its rows.
     pub fn statements_for(&self, table: &TableName) -> Option<Vec<String>> {
-        let awaits_same_ddl = self.workaround == EXECUTE || self.reason.ends_with(MINORITY);
-        if self.since.is_none() || !awaits_same_ddl || self.reason.contains(AT_OTHER_DDL) {
+        let awaits_same_ddl = match self.dissent {
+            None => self.workaround == EXECUTE,
+            Some(Dissent::Minority) => true,
+            Some(Dissent::OtherDdl) => false,
+        };
+        if self.since.is_none() || !awaits_same_ddl {
             return None;
         }
         let renamed = |sql: &String| {
@@ -96,9 +98,11 @@ impl Group {
             Some((cohort, CohortObstacle { reason, cause })) => {
                 let mut view = self.view_of_cohort(cohort);
                 view.missing = draft.missing(cohort, cause, waiting);
-                view.reason = with_ddl.next().map_or(reason.clone(), |(other, _)| {
+                let at_other_ddl = with_ddl.next();
+                view.dissent = at_other_ddl.map(|_| Dissent::OtherDdl);
+                view.reason = at_other_ddl.map_or(reason.clone(), |(other, _)| {
                     let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
-                    format!("{}, and {shards} {AT_OTHER_DDL}: {sql}.", reason.trim_end_matches('.'))
+                    format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
                 });
                 // The shards' definitions conflict, so suggest detaching the one that waits.
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
@@ -109,6 +113,7 @@ impl Group {
                 // would not end the wait, because replication of that shard has stopped before the DROP.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
                     view.reason += MINORITY;
+                    view.dissent.get_or_insert(Dissent::Minority);
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 view
@@ -118,6 +123,7 @@ impl Group {
             view.reason =
                 format!("The lock waits until {} has stopped and reports that it needs a new copy.", entry.shard);
             view.workaround = Unlock::SourceGone(entry.shard.source.clone());
+            view.dissent = None;
         }
         Some(view)
     }
@@ -193,6 +199,7 @@ impl Group {
             since: None,
             reason: String::new(),
             workaround: EXECUTE,
+            dissent: None,
         }
     }
 }

@@ -3,7 +3,7 @@
 use dm_model::TableName;
 
 use super::world::{Phase, World, deliver, table};
-use crate::Mode;
+use crate::{LockView, Mode};
 
 /// What is proposed for `s.b1` while `a1` waits at an ALTER TABLE with `clauses`.
 fn proposed(clauses: &str) -> Option<Vec<String>> {
@@ -26,4 +26,28 @@ fn a_missing_shard_is_told_the_ddl_unless_it_deletes_rows() {
     assert_eq!(proposed(addition), Some(vec![format!("ALTER TABLE `s`.`b1` {addition}")]));
     assert_eq!(proposed("DROP PARTITION p"), None);
     assert_eq!(proposed("TRUNCATE PARTITION p"), None);
+}
+
+/// The lock of the shards `a1`, `a2` and `b1` while the first ones wait at ALTER TABLEs with `clauses`.
+fn lock_of_three(clauses: &[&str]) -> LockView {
+    let table_def = table("(x INT, y INT)");
+    let mut world = World::new(table_def.clone());
+    let names = ["a1", "a2", "b1"];
+    for name in names {
+        world.add(name, table_def.clone(), Phase::Active);
+    }
+    for (name, clause) in names.into_iter().zip(clauses) {
+        world.shard(name).todo.push_back((*clause).to_owned());
+        world.advance(name);
+    }
+    let mut locks = world.leader(Mode::Optimistic);
+    world.stored.keys().for_each(|source| deliver(&mut locks, source, world.report(source)));
+    locks.list().remove(0)
+}
+
+#[test]
+fn a_missing_shard_is_told_the_ddl_of_a_minority_but_not_one_of_two_ddls() {
+    let (missing, rename) = (TableName::new("s", "b1"), "RENAME COLUMN x TO z");
+    assert_eq!(lock_of_three(&[rename]).statements_for(&missing), Some(vec![format!("ALTER TABLE `s`.`b1` {rename}")]));
+    assert_eq!(lock_of_three(&[rename, "RENAME COLUMN y TO w"]).statements_for(&missing), None);
 }
