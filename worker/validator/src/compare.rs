@@ -201,7 +201,7 @@ pub(crate) async fn verify_premises(
     needs_all_shards: bool,
 ) -> Result<()> {
     let (subtask, Comparison { entry, plan, .. }) = (&lane.context.subtask, comparison);
-    lane.servers.sources = lane.context.new_sources();
+    lane.servers.sources = lane.context.pool.new_sources();
     let mut is_current = entry
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut lane.servers)
         .await?

@@ -92,7 +92,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
         let mut lane = context.change_lane().await?;
         if is_thorough {
-            (thorough_at, lane.servers.sources) = (Instant::now(), context.new_sources());
+            (thorough_at, lane.servers.sources) = (Instant::now(), context.pool.new_sources());
         }
         // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous pass's
         // goal, if that pass hit its limits first.
@@ -220,7 +220,9 @@ impl Follower {
         }
         match Box::pin(sweep::run(lane, &mut self.tables)).await {
             // The loop finds out which table it was.
-            Err(error) if concerns_table(&error) => lane.servers = Servers::connect(lane.context.new_sources()).await?,
+            Err(error) if concerns_table(&error) => {
+                lane.servers = Servers::connect(lane.context.pool.new_sources()).await?
+            }
             swept => swept?,
         }
         let names: Vec<TableName> =
@@ -235,7 +237,7 @@ impl Follower {
                 Ok(()) => self.skip(name),
                 Err(error) if concerns_table(&error) => {
                     // The connections may be in any state.
-                    lane.servers.sources = lane.context.new_sources();
+                    lane.servers.sources = lane.context.pool.new_sources();
                     self.skip(name);
                 }
                 Err(error) => return Err(error),
@@ -262,7 +264,7 @@ impl Follower {
     /// Whether comparing is pointless: the table is detached, or is already known to differ as a whole or not to be
     /// comparable (`given_up`).
     fn is_excluded(&self, name: &TableName) -> bool {
-        self.job.context.progress.borrow().is_detached(name) || self.job.context.shared().given_up.contains(name)
+        self.job.context.progress.borrow().is_detached(name) || self.job.context.has_given_up(name)
     }
 
     /// Leaves the table's pending changes to a scan.

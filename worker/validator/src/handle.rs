@@ -1,78 +1,40 @@
-//! The interface between replication and its validator. No call blocks replication.
+//! The channels between a subtask's replication and its validator.
 //!
-//! The validator needs replication's progress to distinguish lag from damage. Replication can also request a scan of a
-//! table.
+//! The validator needs to know how far replication has come, or it would report lag as damage. Replication in turn asks
+//! for a scan of a table whose rows it has reason to doubt. But validation must never slow replication down or stop
+//! it, and the validator may be busy, restarting or absent. So no method of the [`Handle`] waits or fails.
+//!
+//! What replication reports is therefore not a queue of events, which would grow while nobody reads it. It is one
+//! value, the [`Progress`], which each report overwrites. The validator reads the newest one from its [`Inbox`].
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+mod inbox;
+mod progress;
 
-use dm_model::{Location, TableName};
+use dm_model::TableName;
 use dm_validation::record::{Status, TableState};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(crate) use self::progress::{Progress, covers};
+pub use self::{inbox::Inbox, progress::Applied};
 use crate::hold::RepairTarget;
 
-/// Each update of a missing row is a divergence. Without this interval, its table would be scanned continuously.
-const SUSPECT_INTERVAL: Duration = Duration::from_secs(600);
-
-/// What replication has committed in the target.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Applied {
-    /// The target has every change before this location, except those of `detached` tables.
-    pub location: Location,
-    /// Source tables that are behind the main stream or are being copied. An empty table name stands for a database.
-    pub detached: BTreeSet<TableName>,
-    /// Some of the XA transactions that are prepared, but not committed or rolled back.
-    pub prepared: Vec<String>,
-}
-
-/// Replication's end of the interface.
+/// Replication's end of the channels to its validator.
 #[derive(Debug, Clone)]
 pub struct Handle {
     progress: watch::Sender<Progress>,
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::UnboundedSender<ScanRequest>,
     status: watch::Receiver<Status>,
     is_urgent: watch::Receiver<bool>,
 }
 
-/// The validator's end of the interface.
+/// A call of [`Handle::compare`].
 #[derive(Debug)]
-pub struct Inbox {
-    pub(crate) progress: watch::Receiver<Progress>,
-    seen_detachments: BTreeMap<TableName, u64>,
-    /// The number of divergences at the last scan that they caused, and its time.
-    seen_divergences: BTreeMap<TableName, (u64, Instant)>,
-    /// Requests that are not answered yet. They outlive a session.
-    pub(crate) waiting: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
-    pub(crate) requests: mpsc::UnboundedReceiver<Request>,
-    pub(crate) status: watch::Sender<Status>,
-    /// A cutover waits for the validator.
-    pub(crate) is_urgent: watch::Sender<bool>,
-    /// A server has refused a connection, so later sessions do not use headroom, which takes more of them.
-    pub(crate) lacks_connections: bool,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Progress {
-    pub(crate) applied: Applied,
-    /// The first binlog position that replication has reported.
-    pub(crate) began_at: Option<Location>,
-    pub(crate) repair_target: Option<RepairTarget>,
-    /// How often replication has found each table diverged.
-    divergences: BTreeMap<TableName, u64>,
-    /// How often each table has been detached, so that a short absence is not missed.
-    detachments: BTreeMap<TableName, u64>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct ScanRequest {
     pub(crate) table: TableName,
     pub(crate) reply: oneshot::Sender<Option<TableState>>,
 }
 
-/// A handle without a validator.
+/// A handle without a validator. Reports have no effect, and requests are dropped.
 impl Default for Handle {
     fn default() -> Self {
         Self::new().0
@@ -80,116 +42,63 @@ impl Default for Handle {
 }
 
 impl Handle {
+    /// Creates both ends. The inbox is for [`run`](crate::run).
     pub fn new() -> (Self, Inbox) {
-        let (progress_tx, progress) = watch::channel(Progress::default());
-        let (requests_tx, requests) = mpsc::unbounded_channel();
-        let (status, status_rx) = watch::channel(Status::default());
-        let (is_urgent, is_urgent_rx) = watch::channel(false);
-        let inbox = Inbox {
-            progress,
-            seen_detachments: BTreeMap::new(),
-            seen_divergences: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            requests,
-            status,
-            is_urgent,
-            lacks_connections: false,
+        let (progress_tx, progress_rx) = watch::channel(Progress::default());
+        let (requests_tx, requests_rx) = mpsc::unbounded_channel();
+        let inbox = Inbox::new(progress_rx, requests_rx);
+        let handle = Self {
+            progress: progress_tx,
+            requests: requests_tx,
+            status: inbox.status.subscribe(),
+            is_urgent: inbox.is_urgent.subscribe(),
         };
-        (Self { progress: progress_tx, requests: requests_tx, status: status_rx, is_urgent: is_urgent_rx }, inbox)
+        (handle, inbox)
     }
 
-    /// A table must be reported as detached before the location passes one of its changes, and before it is copied.
+    /// Reports what the target has committed.
+    ///
+    /// The validator relies on the target having every change before the location, unless the table is listed as
+    /// detached. So the caller must list a table before the location passes a change that was left out for it, and
+    /// before the table is copied again. Otherwise the rows that are still missing would be reported as differences.
     pub fn set_applied(&self, applied: Applied) {
-        self.progress.send_modify(|progress| {
-            for table in applied.detached.difference(&progress.applied.detached) {
-                *progress.detachments.entry(table.clone()).or_default() += 1;
-            }
-            if !applied.location.position.file.is_empty() {
-                progress.began_at.get_or_insert_with(|| applied.location.clone());
-            }
-            progress.applied = applied;
-        });
+        self.progress.send_modify(|progress| progress.advance(applied));
     }
 
-    /// Compares all rows of a source table from the beginning, ahead of other tables and in every mode. The reply comes
-    /// once its differences are stored, and is `None` if the source has no such table. Requests are not durable.
+    /// Requests a scan of all rows of a source table, ahead of other tables and in every validation mode.
+    ///
+    /// A scan of that table that is under way starts over, so the result is never older than the request. The reply
+    /// comes once the differences are stored, and is `None` if the source has no such table. The request is kept only
+    /// in memory: a caller that depends on the result must repeat it after a takeover.
     pub fn compare(&self, table: TableName) -> oneshot::Receiver<Option<TableState>> {
         let (reply, answer) = oneshot::channel();
-        // If the validator has ended, the receiver reports it.
-        let _ = self.requests.send(Request { table, reply });
+        // If the validator has ended, `reply` is dropped, and the caller learns that from `answer`.
+        let _ = self.requests.send(ScanRequest { table, reply });
         answer
     }
 
-    /// Has a source table compared because replication did not find one of its rows. Unlike [`compare`](Self::compare),
-    /// it never restarts a requested scan, so it may be called for every transaction. It is not durable either.
+    /// Reports that the target lacked a row which the source has changed. The validator will scan that table.
+    ///
+    /// Unlike [`compare`](Self::compare), this only increments a counter and never restarts a requested scan, so it
+    /// may be called for every transaction. The report is kept only in memory, too.
     pub fn suspect(&self, table: TableName) {
-        self.progress.send_modify(|progress| *progress.divergences.entry(table).or_default() += 1);
+        self.progress.send_modify(|progress| progress.count_divergence(table));
     }
 
-    /// Requested repairs wait until this has been called.
+    /// Tells the validator how to have rows written. It has no fenced connection of its own, so the repairs that an
+    /// operator has requested wait for this call.
     pub fn offer_repairs(&self, target: RepairTarget) {
         self.progress.send_modify(|progress| progress.repair_target = Some(target));
     }
 
-    /// Whether a cutover waits, so that [`set_applied`](Self::set_applied) should follow each commit within milliseconds.
+    /// Whether a cutover waits for the validator. Every delay then adds to the outage, so the caller should call
+    /// [`set_applied`](Self::set_applied) within milliseconds of each commit.
     pub fn is_urgent(&self) -> bool {
         *self.is_urgent.borrow()
     }
 
+    /// The status that the validator has published last.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
-}
-
-impl Inbox {
-    /// The tables that have diverged since their last requested scan began. Empty until earlier requests are answered.
-    pub(crate) fn take_suspects(&mut self) -> Vec<TableName> {
-        if !self.waiting.is_empty() {
-            return Vec::new();
-        }
-        let mut tables = Vec::new();
-        for (table, count) in &self.progress.borrow().divergences {
-            if self
-                .seen_divergences
-                .get(table)
-                .is_none_or(|(seen, at)| seen != count && at.elapsed() > SUSPECT_INTERVAL)
-            {
-                self.seen_divergences.insert(table.clone(), (*count, Instant::now()));
-                tables.push(table.clone());
-            }
-        }
-        tables
-    }
-
-    pub(crate) async fn replication_started(&mut self) {
-        // Without a handle, the validator is about to be dropped.
-        let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;
-    }
-
-    /// The tables and databases that have been detached since the last call.
-    pub(crate) fn take_detachments(&mut self) -> Vec<TableName> {
-        let progress = self.progress.borrow();
-        let new = progress.detachments.iter().filter(|(table, count)| self.seen_detachments.get(table) != Some(count));
-        let tables: Vec<TableName> = new.map(|(table, _)| table.clone()).collect();
-        if !tables.is_empty() {
-            self.seen_detachments.clone_from(&progress.detachments);
-        }
-        tables
-    }
-}
-
-impl Progress {
-    pub(crate) fn is_detached(&self, table: &TableName) -> bool {
-        self.applied.detached.iter().any(|detached| covers(detached, table))
-    }
-
-    pub(crate) fn n_detachments(&self, table: &TableName) -> u64 {
-        self.detachments.iter().filter(|(detached, _)| covers(detached, table)).map(|(_, count)| count).sum()
-    }
-}
-
-/// Whether replication's name for a table or database may stand for `table`.
-pub(crate) fn covers(name: &TableName, table: &TableName) -> bool {
-    name.schema.eq_ignore_ascii_case(&table.schema)
-        && (name.table.is_empty() || name.table.eq_ignore_ascii_case(&table.table))
 }

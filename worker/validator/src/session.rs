@@ -34,7 +34,7 @@ use self::{
 use crate::{
     context::Context,
     error::Result,
-    handle::{Applied, Inbox, Request},
+    handle::{Applied, Inbox, ScanRequest},
     subtask::{Replication, Subtask},
 };
 
@@ -47,7 +47,7 @@ const PROMPT_STEP: Duration = Duration::from_millis(10);
 pub(crate) struct Session<'a> {
     subtask: Arc<Subtask>,
     context: Arc<Context>,
-    /// Input from replication: its progress, and its requests to scan a table (`waiting` until they are answered).
+    /// Input from replication: its progress, and its requests to scan a table.
     inbox: &'a mut Inbox,
     /// The validator's tables in the target: settings, status, and differences.
     store: ValidationStore,
@@ -86,14 +86,14 @@ impl<'a> Session<'a> {
         let is_default =
             configured_mode(&subtask.config).has_rounds() && subtask.config.validate.budget_percent.is_none();
         if is_default && !inbox.lacks_connections && store.status().await?.round == 0 {
-            context.connect_ahead().await?;
+            context.pool.fill().await?;
         }
         if subtask.is_replicating() {
             inbox.replication_started().await;
         }
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
-        inbox.waiting.keys().for_each(|table| ledger.reset(table));
+        inbox.unanswered.keys().for_each(|table| ledger.reset(table));
         Ok(Self {
             subtask,
             jobs: Jobs::new(Arc::clone(&context)),
@@ -160,7 +160,7 @@ impl<'a> Session<'a> {
         if !self.status.is_stopped {
             // Scan the tables in which replication has missed a row. Nobody waits for the reply.
             for table in self.inbox.take_suspects() {
-                self.on_request(Request { table, reply: oneshot::channel().0 });
+                self.on_request(ScanRequest { table, reply: oneshot::channel().0 });
             }
         }
         // In every mode, replication may record the row that blocks a suspended table.
@@ -172,7 +172,7 @@ impl<'a> Session<'a> {
             self.claim().await?;
             self.start_jobs().await?;
         }
-        self.context.close_idle_connections();
+        self.context.pool.close_expired();
         self.save().await
     }
 
@@ -229,7 +229,7 @@ impl<'a> Session<'a> {
         self.jobs.stop_scans(|table| {
             // A cutover needs scans only of tables without a current result; the follower keeps the others current.
             let is_needed = !(is_urgent && follows) || self.ledger.is_pending(table) || self.ledger.is_outdated(table);
-            !((runs_rounds && is_needed) || self.inbox.waiting.contains_key(table))
+            !((runs_rounds && is_needed) || self.inbox.unanswered.contains_key(table))
         });
         self.queue.clear();
     }
@@ -256,7 +256,7 @@ impl<'a> Session<'a> {
             || finished_round < round.max(min_round).max(1) || self.ledger.due(Some(round)).next().is_some();
         self.follows()
             || self.status.differences.n_open > 0
-            || !self.inbox.waiting.is_empty()
+            || !self.inbox.unanswered.is_empty()
             || (self.runs_rounds() && has_scans())
     }
 
@@ -284,8 +284,8 @@ impl<'a> Session<'a> {
         }
         // The follower ignores tables that differ as a whole or cannot be compared.
         let has_given_up = |state: &TableState| matches!(state, TableState::Different(_) | TableState::NotCompared(_));
-        context.shared().given_up =
-            self.ledger.tables().filter(|it| has_given_up(&it.state)).map(|it| it.source.clone()).collect();
+        let given_up = self.ledger.tables().filter(|table| has_given_up(&table.state));
+        context.set_given_up(given_up.map(|table| table.source.clone()).collect());
         status.busy_ms += context.scan_pace.take_busy_ms() + context.change_pace.take_busy_ms();
         (self.status.waiting, self.status.error) = (self.obstacle(), None);
         self.status.replicated = self.follows().then(|| {

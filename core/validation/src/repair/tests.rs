@@ -97,6 +97,6 @@ fn only_rows_without_a_key_may_have_copies() {
         (seen.uncommitted, seen.source, seen.target) = (rows(1, wanted), rows(1, wanted), rows(1, found));
         assert_eq!(decide(&seen, false, Unlogged::ParentDelete), action);
         assert_eq!(decide(&seen, false, Unlogged::ParentKeyUpdate), Action::Retry);
-        assert_eq!(decide(&seen, true, Unlogged::Nothing), Action::Refuse(Refusal::Ambiguous));
+        assert_eq!(decide(&seen, true, Unlogged::Nothing), Action::Refuse(Refusal::AmbiguousKey));
     }
 }

@@ -108,7 +108,7 @@ impl<'a> Batch<'a> {
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
         let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
         let keeps_extra_rows = entry.reason_for_extra_rows(subtask).is_some();
-        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(Refusal::Ambiguous);
+        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(Refusal::AmbiguousKey);
         match action {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
@@ -189,8 +189,8 @@ impl<'a> Batch<'a> {
                 seen.source.add(&row);
                 let written = match &copy {
                     _ if shard.source_idx != OWN => Err(Refusal::OtherSource),
-                    Some(copy) => SourceRow::new(copy, copied).ok_or(Refusal::Value),
-                    None => Err(Refusal::Definition),
+                    Some(copy) => SourceRow::new(copy, copied).ok_or(Refusal::ValueNotKept),
+                    None => Err(Refusal::DefinitionMismatch),
                 };
                 self.rows.insert(row.key().to_vec(), written);
             };

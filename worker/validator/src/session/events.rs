@@ -18,7 +18,7 @@ use super::{JobKind, Session};
 use crate::{
     binlog::Ddl,
     error::{Error, Result},
-    handle::{Request, covers},
+    handle::{ScanRequest, covers},
     job::{EqualTable, Event, JobId},
 };
 
@@ -27,11 +27,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Session<'_> {
     /// Replication asks for a fresh scan of `table`, for example because a row that it had to update was missing in the
-    /// target. Tables in `inbox.waiting` are scanned first, and `finish` sends the result to `reply`. `covers` matches
+    /// target. Tables in `inbox.unanswered` are scanned first, and `finish` sends the result to `reply`. `covers` matches
     /// names without regard to case, and treats an empty table name as the whole database.
-    pub(super) fn on_request(&mut self, Request { table, reply }: Request) {
+    pub(super) fn on_request(&mut self, ScanRequest { table, reply }: ScanRequest) {
         self.reset(|name| covers(&table, name));
-        self.inbox.waiting.entry(table).or_default().push(reply);
+        self.inbox.unanswered.entry(table).or_default().push(reply);
         self.is_listed = false;
     }
 
@@ -131,7 +131,7 @@ impl Session<'_> {
         let round = self.jobs.round_of_scan(table).unwrap_or(self.status.round);
         self.jobs.stop_scans(|name| name == table);
         self.finished.insert(table.clone());
-        for reply in self.inbox.waiting.remove(table).unwrap_or_default() {
+        for reply in self.inbox.unanswered.remove(table).unwrap_or_default() {
             // Whoever asked may have given up.
             let _ = reply.send(Some(state.clone()));
         }

@@ -39,7 +39,7 @@ impl Session<'_> {
         if !self.watches() || must_wait || self.jobs.has(&JobKind::TargetWatch) {
             return Ok(());
         }
-        let mut target = self.context.servers().await?.target;
+        let mut target = self.context.pool.take().await?.target;
         let end = match target.unfiltered_binlog_position().await {
             Ok(Some(end)) => end,
             Err(error) if error.refusal().is_none() => return Err(error),

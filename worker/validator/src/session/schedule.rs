@@ -144,7 +144,7 @@ impl Session<'_> {
     }
 
     async fn source_end(&mut self) -> Result<(String, Location)> {
-        let mut sources = self.context.new_sources();
+        let mut sources = self.context.pool.new_sources();
         let source = sources.get(OWN).await?;
         Ok((source.facts().server_uuid.clone(), source.binlog_end().await?))
     }
@@ -155,9 +155,9 @@ impl Session<'_> {
         if self.is_listed {
             return Ok(());
         }
-        let mut servers = Servers { sources: self.context.new_sources(), ..self.context.servers().await? };
+        let mut servers = Servers { sources: self.context.pool.new_sources(), ..self.context.pool.take().await? };
         let (catalog, former) = (Arc::new(Catalog::list(&self.subtask, &mut servers).await?), self.context.catalog());
-        self.context.keep(Servers { sources: self.context.new_sources(), ..servers });
+        self.context.pool.put_back(Servers { sources: self.context.pool.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
                 // Of merged tables, only the first (`leads_group`) also compares the group as a whole.
@@ -171,21 +171,22 @@ impl Session<'_> {
             self.store.resolve(self.subtask.epoch, selection, "the task no longer has this table").await?;
             self.store.remove_table(self.subtask.epoch, &table).await?;
         }
-        for (table, replies) in std::mem::take(&mut self.inbox.waiting) {
+        for (table, replies) in std::mem::take(&mut self.inbox.unanswered) {
             match catalog.find(&table) {
-                Some(entry) => self.inbox.waiting.entry(entry.shard.name.clone()).or_default().extend(replies),
+                Some(entry) => self.inbox.unanswered.entry(entry.shard.name.clone()).or_default().extend(replies),
                 None => replies.into_iter().for_each(|reply| drop(reply.send(None))),
             }
         }
         self.status.n_estimated_rows = catalog.tables.values().map(|entry| entry.n_rows).sum();
-        (self.context.shared().catalog, self.is_listed) = (catalog, true);
+        self.context.set_catalog(catalog);
+        self.is_listed = true;
         Ok(())
     }
 
     fn fill_queue(&mut self) {
         self.deferred.retain(|_, (until, _)| *until > Instant::now());
         self.finished.clear();
-        self.queue = self.inbox.waiting.keys().cloned().collect();
+        self.queue = self.inbox.unanswered.keys().cloned().collect();
         if self.runs_rounds() {
             // `due` yields the tables without a result and, given a round, also those whose result is older.
             let round = Some(self.status.round).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
@@ -198,10 +199,10 @@ impl Session<'_> {
 
     pub(super) async fn start_scans(&mut self) -> Result<()> {
         let (catalog, parallelism) = (self.context.catalog(), self.subtask.parallelism());
-        // Scans that replication has requested (`inbox.waiting`) may use twice the parallelism, so that they do not
+        // Scans that replication has requested (`inbox.unanswered`) may use twice the parallelism, so that they do not
         // wait for large tables.
         while let Some(next) = self.queue.front()
-            && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.waiting.contains_key(next)))
+            && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.unanswered.contains_key(next)))
             && let Some(table) = self.queue.pop_front()
         {
             let Some(entry) = catalog.tables.get(&table).filter(|_| self.is_ready(&table)).cloned() else { continue };
@@ -256,7 +257,7 @@ impl Session<'_> {
     fn may_join(&self, bundle: &[Arc<Entry>], entry: &Entry) -> bool {
         bundle::fits(bundle, entry)
             && !self.ledger.has_unfinished_scan(&entry.shard.name)
-            && !self.inbox.waiting.contains_key(&entry.shard.name)
+            && !self.inbox.unanswered.contains_key(&entry.shard.name)
             && !self.subtask.limiter.is_limited()
     }
 

@@ -1,0 +1,67 @@
+//! The connections for one piece of a job's work, and the account of the time that it takes.
+//!
+//! The time for which a job has a lane is charged to the budget, and the next piece is delayed in proportion. The
+//! budget is meant to limit the load on the servers, so the lane deducts the time that causes none: network latency,
+//! pauses, and waits for replication.
+
+use std::time::Duration;
+
+use dm_model::Location;
+use tokio::{
+    sync::SemaphorePermit,
+    time::{Instant, sleep},
+};
+
+use super::Context;
+use crate::{error::Result, pace::Turn, servers::Servers};
+
+/// The time that a transaction gets to finish before its rows are compared again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Connections to the sources and the target, with the permission to use them.
+///
+/// A lane that is dropped closes its connections, because an error or a cancellation may have left a result half read.
+/// A job that has finished its piece calls [`release`](Self::release) instead.
+pub(crate) struct Lane<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) servers: Servers,
+    /// Measures the time that is charged to the budget.
+    turn: Turn,
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Lane<'a> {
+    pub(super) fn new(context: &'a Context, servers: Servers, turn: Turn, permit: Option<SemaphorePermit<'a>>) -> Self {
+        Self { context, servers, turn, _permit: permit }
+    }
+
+    /// Ends the piece of work, and keeps the connections for another one.
+    pub(crate) fn release(mut self) {
+        self.turn.discount(self.servers.take_latency());
+        self.context.pool.put_back(self.servers);
+    }
+
+    /// Waits briefly, so that rows which are being changed can settle.
+    pub(crate) async fn pause(&mut self) {
+        sleep(PAUSE).await;
+        self.turn.discount(PAUSE);
+    }
+
+    /// Waits until the target has every change that a source has logged by now, except those of detached tables.
+    ///
+    /// Returns the location at which the source's binlog ended. A subtask that does not replicate has nothing to wait
+    /// for, and gets an empty location.
+    pub(crate) async fn await_replication(&mut self, source_idx: usize) -> Result<Location> {
+        if !self.context.subtask.is_replicating() {
+            return Ok(Location::default());
+        }
+        self.turn.discount(self.servers.take_latency());
+        let began = Instant::now();
+        let source = self.servers.sources.get(source_idx).await?;
+        let end = Box::pin(self.context.replication.until_caught_up(source_idx, source)).await;
+        // The whole wait is deducted. That includes the latency of its queries, which must not be deducted again.
+        self.turn.discount(began.elapsed());
+        let _deducted = self.servers.take_latency();
+        end
+    }
+}

@@ -1,0 +1,98 @@
+//! The validator's end of the channels to replication.
+//!
+//! After a failure, the validator starts over from what it has stored in the target. Replication's reports and requests
+//! are not stored, so the inbox outlives such restarts and remembers which of them have been handled.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use dm_model::TableName;
+use dm_validation::record::{Status, TableState};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::{Progress, ScanRequest};
+
+/// The least time between two scans of a table that divergences cause. Until a missing row is repaired, each update of
+/// it is another divergence, so its table would otherwise be scanned continuously.
+const SUSPECT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The validator's end of the channels to replication. [`Handle::new`](super::Handle::new) creates it.
+#[derive(Debug)]
+pub struct Inbox {
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) requests: mpsc::UnboundedReceiver<ScanRequest>,
+    /// The requests that were received and whose scan has not finished, by table.
+    pub(crate) unanswered: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
+    pub(crate) status: watch::Sender<Status>,
+    /// Whether a cutover waits for the validator.
+    pub(crate) is_urgent: watch::Sender<bool>,
+    /// A server has refused a connection because of a limit. Scans that use headroom take more connections, and would
+    /// fail in the same way after each restart, so they keep to the budget from then on.
+    pub(crate) lacks_connections: bool,
+    /// The counts of detachments at the last call of `take_detachments`.
+    seen_detachments: BTreeMap<TableName, u64>,
+    suspicions: BTreeMap<TableName, Suspicion>,
+}
+
+/// The last time that divergences caused a scan of a table.
+#[derive(Debug)]
+struct Suspicion {
+    n_divergences: u64,
+    raised_at: Instant,
+}
+
+impl Inbox {
+    pub(super) fn new(progress: watch::Receiver<Progress>, requests: mpsc::UnboundedReceiver<ScanRequest>) -> Self {
+        Self {
+            progress,
+            requests,
+            unanswered: BTreeMap::new(),
+            status: watch::Sender::default(),
+            is_urgent: watch::Sender::new(false),
+            lacks_connections: false,
+            seen_detachments: BTreeMap::new(),
+            suspicions: BTreeMap::new(),
+        }
+    }
+
+    /// Waits for replication's first location. Before it, the validator cannot tell what the target should contain.
+    pub(crate) async fn replication_started(&mut self) {
+        // The wait fails only if every handle is gone, and then the validator is about to be dropped.
+        let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;
+    }
+
+    /// The tables that need a scan because of new divergences. The caller must request those scans.
+    ///
+    /// A request restarts the scan of its table, and a table that diverges often would never be finished. So the
+    /// result is empty while any request is unanswered. The counts remain, and a later call returns the tables.
+    pub(crate) fn take_suspects(&mut self) -> Vec<TableName> {
+        if !self.unanswered.is_empty() {
+            return Vec::new();
+        }
+        let mut suspects = Vec::new();
+        for (table, &n_divergences) in &self.progress.borrow().divergences {
+            let is_due = self
+                .suspicions
+                .get(table)
+                .is_none_or(|last| last.n_divergences != n_divergences && last.raised_at.elapsed() > SUSPECT_INTERVAL);
+            if is_due {
+                self.suspicions.insert(table.clone(), Suspicion { n_divergences, raised_at: Instant::now() });
+                suspects.push(table.clone());
+            }
+        }
+        suspects
+    }
+
+    /// The tables and databases that have left the main stream since the last call, even if they are back by now.
+    pub(crate) fn take_detachments(&mut self) -> Vec<TableName> {
+        let progress = self.progress.borrow();
+        let new = progress.detachments.iter().filter(|(table, count)| self.seen_detachments.get(table) != Some(count));
+        let tables: Vec<TableName> = new.map(|(table, _)| table.clone()).collect();
+        if !tables.is_empty() {
+            self.seen_detachments.clone_from(&progress.detachments);
+        }
+        tables
+    }
+}
