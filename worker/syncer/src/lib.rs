@@ -12,6 +12,7 @@ mod config;
 mod ddl_log;
 mod driver;
 mod file_identity;
+mod idle_row;
 mod look_ahead;
 mod running_ddls;
 mod sharing;

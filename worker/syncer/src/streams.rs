@@ -51,7 +51,7 @@ use self::{
     catch_up::Lap,
     check::RunningCheck,
     commands::UserCommands,
-    control::{Control, StoredStream},
+    control::{ControlConnection, StoredStream},
     copy::RunningCopy,
     lock::{LockEvent, LockWork},
     long_ddls::LongDdls,
@@ -63,8 +63,8 @@ use crate::{
     config::BUG,
     ddl_log::DdlLog,
     driver::{Handle, Setup, StreamEnd, StreamEvent},
-    start,
-    start::{EngineStart, StartTables},
+    idle_row,
+    start::{EngineStart, SourceTables},
     status::Totals,
     table_defs, table_list,
 };
@@ -80,7 +80,7 @@ pub(super) struct Streams {
     config: Arc<Config>,
     source: SourceContext,
     core: Coordinator,
-    control: Control,
+    control: ControlConnection,
     lock: LockWork,
     long_ddls: LongDdls,
     ddl_log: Arc<DdlLog>,
@@ -138,11 +138,11 @@ impl Streams {
             has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
             ..config
         });
-        let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
+        let mut control = ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
         let (mut merged, mut last_command) = (Vec::new(), None);
         // The control connection has progress rows only if tables may be detached, as in a sharded task.
         if !begin.control_rows.is_empty() {
-            let (mut conn, target) = (control.connect().await?, &ownership.target);
+            let (mut conn, target) = (control.connect_reader().await?, &ownership.target);
             merged = merged_table::load(&mut conn, target).await?;
             last_command =
                 task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
@@ -198,7 +198,7 @@ impl Streams {
         if self.rounds.is_first_copy() {
             return Ok(None);
         }
-        Ok(Some(self.control.load(StreamId::MAIN).await?.resume))
+        Ok(Some(self.control.load_stream(StreamId::MAIN).await?.resume))
     }
 
     /// Runs to the end of this target ownership.
@@ -294,9 +294,9 @@ impl Streams {
         let stored = match self.first.take() {
             Some(stored) => stored,
             None => {
-                let StartTables { children, views, .. } = StartTables::of_source(&self.ownership).await?;
+                let SourceTables { children, views, .. } = SourceTables::read(&self.ownership).await?;
                 (self.source.children, Arc::make_mut(&mut self.config).views) = (children, views);
-                self.control.load(StreamId::MAIN).await?
+                self.control.load_stream(StreamId::MAIN).await?
             }
         };
         self.totals = Totals::new(clock::monotonic_ms());
@@ -343,22 +343,22 @@ impl Streams {
     /// Creates the control stream, which moves tables between streams, unless it exists. This stops the main stream,
     /// because one of its progress rows has to fence the creation of the new rows.
     async fn begin_control(&mut self) -> Result<(), EarlyEnd> {
-        if self.control.has_row() {
+        if self.control.can_write() {
             return Ok(());
         }
         self.end(StreamId::MAIN).await;
-        let (mut conn, ownership) = (self.control.connect().await?, Arc::clone(&self.ownership));
+        let (mut conn, ownership) = (self.control.connect_reader().await?, Arc::clone(&self.ownership));
         let mut rows = stream::rows(&mut conn, &ownership.target, StreamId::MAIN).await?;
         let _closed = conn.disconnect().await;
         let Some(row) = rows.first_mut() else { return Ok(()) };
-        let created = start::create_control_rows(&ownership, row).await?;
-        self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
+        let created = idle_row::create_control_rows(&ownership, row).await?;
+        self.control = ControlConnection::new(Arc::clone(&ownership), created.into_iter().next());
         // As in `new`: the coordinator needs all table definitions, to keep tables with foreign keys together.
         let resume = self.close_stream(StreamId::MAIN).await?;
-        let stored = self.control.load(StreamId::MAIN).await?.table_defs;
+        let stored = self.control.load_stream(StreamId::MAIN).await?.table_defs;
         let known =
             members::Known { resume: &resume, is_copied: self.source.is_copied, table_defs: &stored, detached: &[] };
-        let replicated = StartTables::of_source(&ownership).await?.replicated;
+        let replicated = SourceTables::read(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
         self.core.committed(Metadata { table_defs: learned, suspended: Vec::new() });

@@ -16,7 +16,7 @@ use dm_store::fence::{task_fact, task_fact::Fact};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 use tracing::{info, warn};
 
-use crate::{look_ahead::LogAhead, start, start::EngineStart, table_defs};
+use crate::{idle_row, look_ahead::LogAhead, start::EngineStart, table_defs};
 
 /// Keeps each transaction in the target small.
 const ROWS_AT_ONCE: usize = 1000;
@@ -74,7 +74,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     let mut statements = table_defs::put(target, &list, &[]);
     statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
     for some in statements.chunks(ROWS_AT_ONCE) {
-        start::write_in_place(ownership, row, some).await?;
+        idle_row::write(ownership, row, some).await?;
     }
     begin.table_defs.extend(list);
     Ok(true)

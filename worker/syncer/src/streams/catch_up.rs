@@ -57,14 +57,14 @@ impl Streams {
 
     /// The statements that reset a stream to `start`. They cover every progress row that the stream has ever had.
     pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
-        let (mut conn, target) = (self.control.connect().await?, &self.ownership.target);
+        let (mut conn, target) = (self.control.connect_reader().await?, &self.ownership.target);
         let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
         let _closed = conn.disconnect().await;
         Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
     }
 
     async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
-        let (stream, stored) = (role.stream, self.control.load(role.stream).await?);
+        let (stream, stored) = (role.stream, self.control.load_stream(role.stream).await?);
         self.open(role, stored);
         self.begin_lap(stream, 0);
         Ok(())

@@ -163,7 +163,7 @@ impl Streams {
             &ReadPoint::default(),
         );
         self.control.write(&reset).await?;
-        let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
+        let mut stored = self.control.load_stream(StreamId::TABLE_COPY).await?;
         let Some(row) = stored.rows.pop() else { return Ok(()) };
         let writer = Arc::new(Mutex::new(self.ownership.writer(row)));
         let (progress_tx, progress) = watch::channel(String::new());
@@ -250,8 +250,9 @@ impl Streams {
     /// the binlog keeps that progress: the target has its `Keys`, but other columns may be outdated.
     async fn close_copy(&mut self, fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
-        let mut suspended = table_defs::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
-        let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
+        let mut suspended =
+            table_defs::load_tables(&mut self.control.connect_reader().await?, &self.ownership.target).await?;
+        let mut stored = self.control.load_stream(StreamId::TABLE_COPY).await?;
         self.rounds.set_unfinished(stored.unfinished);
         suspended.retain(|row| fk_group.contains(&row.table));
         stored.table_defs.retain(|entry| fk_group.contains(&entry.table));

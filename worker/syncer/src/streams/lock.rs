@@ -255,7 +255,7 @@ impl Streams {
                 },
             })
             .collect();
-        let mut conn = self.control.connect().await?;
+        let mut conn = self.control.connect_reader().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
         let row = self.free_row().await?;

@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info, warn};
 
 use self::task::{Advance, Permit, RoundTask};
-use super::{BUG, Streams, start, table_defs};
+use super::{BUG, Streams, idle_row, table_defs};
 
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
 /// How often a table copy is tried with rows that a merged table refuses. They may be moving between shards.
@@ -345,7 +345,7 @@ async fn close_at_view(
         drop(streams.close_stream(stream).await?)
     }
     fail_point::pass("round-reached");
-    let (target, mut conn) = (Arc::clone(&streams.ownership.target), streams.control.connect().await?);
+    let (target, mut conn) = (Arc::clone(&streams.ownership.target), streams.control.connect_reader().await?);
     streams
         .control
         .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, streams.config.slicing, &ReadPoint::default()))
@@ -356,7 +356,7 @@ async fn close_at_view(
     let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch)) else {
         return Err(EarlyEnd::End(UnitEnd::Fenced));
     };
-    start::store_point(&streams.ownership, first, point.clone()).await?;
+    idle_row::store_point(&streams.ownership, first, point.clone()).await?;
     if let Some(shown) = streams.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
         shown.close_at(point);
     }
@@ -384,7 +384,8 @@ async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
     if matches!(phase, Phase::Copying) {
         let target = &streams.ownership.target;
         streams.control.write(&[stream::close(target, StreamId::COPY)]).await?;
-        streams.rounds.unfinished = table_defs::load_unfinished(&mut streams.control.connect().await?, target).await?;
+        streams.rounds.unfinished =
+            table_defs::load_unfinished(&mut streams.control.connect_reader().await?, target).await?;
     } else {
         send_stop_at(streams, stream);
     }

@@ -149,10 +149,10 @@ impl Streams {
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
         // The stream may not have reported its last commits, so reload them. Other streams report their own, in order.
-        let mut conn = self.control.connect().await?;
+        let mut conn = self.control.connect_reader().await?;
         let mut suspended = table_defs::load_tables(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
-        let mut stored = self.control.load(stream).await?;
+        let mut stored = self.control.load_stream(stream).await?;
         suspended.retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
         stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
