@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_proxy_protocol::Session;
+use dm_proxy_protocol::SessionTracker;
 use dm_proxy_sessions::Recorder;
 use dm_workload::{Form, Sample, Sampler, Settings, Shape, Sql, Workload};
 use flate2::{Compression, write::GzEncoder};
@@ -66,7 +66,7 @@ impl Recording {
 }
 
 impl Recorder for SessionRecorder {
-    fn record(&mut self, session: &Session) {
+    fn record(&mut self, session: &SessionTracker) {
         let Some(statement) = session.last_statement() else { return };
         if statement.is_reset {
             self.settings = Settings::default();

@@ -10,7 +10,7 @@ use dm_mysql::{
     Connector, Error, Purpose,
     scratch_schema::{CreateAnswer, Scratch},
 };
-use dm_translate::{Refusal, Translator, shard_column::ShardKeys};
+use dm_translate::{TranslationRefusal, Translator, shard_column::ShardKeys};
 
 use crate::{
     gather::{Both, SourceTable, TABLES_PER_STEP},
@@ -30,7 +30,7 @@ pub struct DryRun {
     /// The name in the source. A schema has the table name `*`.
     pub name: TableName,
     /// The statement for the target, and its warnings.
-    pub translation: Result<(Piece, BTreeSet<String>), Refusal>,
+    pub translation: Result<(Piece, BTreeSet<String>), TranslationRefusal>,
     pub answer: Option<CreateAnswer>,
 }
 

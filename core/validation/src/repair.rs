@@ -32,7 +32,7 @@ const MAX_COPIES: u64 = 1_000;
 
 /// One step of a repair. Except for `Hold`, a [comparison](crate::rule::Step) has the same steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum RepairStep {
     /// Note where the source's binlog ends. The window begins there.
     OpenWindow,
     /// Read the source's row with READ UNCOMMITTED. A transaction is in the binlog before other sessions see it, so a
@@ -55,15 +55,15 @@ pub enum Step {
 }
 
 /// The steps in the order in which they must be executed.
-pub const STEPS: [Step; 8] = [
-    Step::OpenWindow,
-    Step::ReadUncommitted,
-    Step::ReadSource,
-    Step::AwaitReplication,
-    Step::Hold,
-    Step::ReadTarget,
-    Step::RereadSource,
-    Step::ReadWindow,
+pub const STEPS: [RepairStep; 8] = [
+    RepairStep::OpenWindow,
+    RepairStep::ReadUncommitted,
+    RepairStep::ReadSource,
+    RepairStep::AwaitReplication,
+    RepairStep::Hold,
+    RepairStep::ReadTarget,
+    RepairStep::RereadSource,
+    RepairStep::ReadWindow,
 ];
 
 /// What to do in the target about one key.
@@ -83,12 +83,12 @@ pub enum Action {
     /// Delete this many copies of the target's row.
     Delete(u64),
     /// Leave the row to the operator.
-    Refuse(Refusal),
+    Refuse(RepairRefusal),
 }
 
 /// Why a row cannot be repaired. [`decide`] finds some of these, and the caller the others as it writes the row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RepairRefusal {
     /// The key does not select exactly one row, for example because two shards have it.
     AmbiguousKey,
     /// The table's key is not the one under which the difference was recorded, or the columns of the sides differ.
@@ -103,7 +103,7 @@ pub enum Refusal {
     ValueNotKept,
 }
 
-impl Refusal {
+impl RepairRefusal {
     /// The reason as it is shown in the note of the difference.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -129,11 +129,11 @@ pub fn decide(seen: &Observation, has_unique_key: bool, unlogged: Unlogged) -> A
     }
     let (n_in_source, n_in_target) = (seen.source.n_rows, seen.target.n_rows);
     if has_unique_key && n_in_source.max(n_in_target) > 1 {
-        return Action::Refuse(Refusal::AmbiguousKey);
+        return Action::Refuse(RepairRefusal::AmbiguousKey);
     }
     let n_copies = n_in_source.abs_diff(n_in_target);
     if n_copies > MAX_COPIES {
-        return Action::Refuse(Refusal::TooManyCopies);
+        return Action::Refuse(RepairRefusal::TooManyCopies);
     }
     match n_in_source.cmp(&n_in_target) {
         Ordering::Greater => Action::Insert(n_copies),

@@ -64,7 +64,8 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         globals.master_addrs = vec![cluster.master_addr()];
         globals.token = Some(cluster.bearer());
     }
-    let mut session = Session { migration, limits: args.limits, globals, local, screen: Screen::new(), cutover: None };
+    let mut session =
+        MigrationRun { migration, limits: args.limits, globals, local, screen: Screen::new(), cutover: None };
     // An earlier run may have left a cutover, which must not wait for the preflight checks, nor depend on them.
     let mut master = None;
     if session.local.as_ref().is_none_or(LocalCluster::has_run) {
@@ -93,7 +94,7 @@ enum Plan {
 }
 
 /// A migration and the cluster that runs it.
-struct Session {
+struct MigrationRun {
     migration: Migration,
     limits: Box<MigrateLimits>,
     globals: Globals,
@@ -103,7 +104,7 @@ struct Session {
     cutover: Option<CutoverStatus>,
 }
 
-impl Session {
+impl MigrationRun {
     /// `master` is `None` if it has not been started yet.
     async fn run(mut self, master: Option<Master>, plan: Plan) -> Result<String> {
         // SIGHUP keeps its disposition, so that `nohup` works.

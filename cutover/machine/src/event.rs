@@ -75,7 +75,7 @@ impl std::fmt::Debug for Secret {
 
 /// Why an event does not fit the cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum EventRefusal {
     #[error("it is no longer at that step")]
     Outdated,
     #[error("it has passed its commit point")]
@@ -99,17 +99,20 @@ impl Cutover {
     ///
     /// # Errors
     /// The event does not fit, and nothing has changed.
-    pub fn apply(&mut self, event: Event, now: UnixMillis) -> Result<(), Refusal> {
+    pub fn apply(&mut self, event: Event, now: UnixMillis) -> Result<(), EventRefusal> {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
-        let at = |step| require(self.step == Some(step), Refusal::Outdated);
-        let at_hold = |attempt| require(self.hold().is_some_and(|it| it.attempt == attempt), Refusal::Outdated);
+        let at = |step| require(self.step == Some(step), EventRefusal::Outdated);
+        let at_hold = |attempt| require(self.hold().is_some_and(|it| it.attempt == attempt), EventRefusal::Outdated);
         match event {
             Event::Programs(programs) => {
                 at(Step::Check)?;
                 Arc::make_mut(&mut self.programs).extend(programs);
             }
             Event::File { name, offset, text } => {
-                require(offset == 0 || self.files.get(&name).is_some_and(|it| it.len() == offset), Refusal::Outdated)?;
+                require(
+                    offset == 0 || self.files.get(&name).is_some_and(|it| it.len() == offset),
+                    EventRefusal::Outdated,
+                )?;
                 let file = Arc::make_mut(&mut self.files).entry(name).or_default();
                 file.truncate(offset);
                 file.push_str(&text.0);
@@ -134,7 +137,7 @@ impl Cutover {
             Event::HoldAgain { attempt } => {
                 at(Step::Hold)?;
                 let released = self.holds.filter(|it| it.attempt == attempt && it.released_at.is_some());
-                self.holds = Some(released.ok_or(Refusal::Outdated)?.next(now));
+                self.holds = Some(released.ok_or(EventRefusal::Outdated)?.next(now));
             }
             Event::Commit(point) => {
                 at(Step::HandOver)?;
@@ -149,7 +152,7 @@ impl Cutover {
                 at(step)?;
                 require(
                     !matches!(step, Step::Check | Step::PauseTraffic | Step::Hold | Step::HandOver),
-                    Refusal::Outdated,
+                    EventRefusal::Outdated,
                 )?;
                 self.complete(step, now);
             }
@@ -161,7 +164,7 @@ impl Cutover {
                 }
             }
             Event::CommandSucceeded(command) => {
-                require(self.outstanding.first() == Some(&command), Refusal::Outdated)?;
+                require(self.outstanding.first() == Some(&command), EventRefusal::Outdated)?;
                 self.outstanding.remove(0);
                 self.advanced_at = now;
                 if command == TrafficCommand::Pause {
@@ -198,11 +201,11 @@ impl Cutover {
     ///
     /// # Errors
     /// Only an operator takes back a committed cutover, and only once.
-    pub fn check_undo(&self, cause: &Cause) -> Result<(), Refusal> {
+    pub fn check_undo(&self, cause: &Cause) -> Result<(), EventRefusal> {
         match cause {
-            Cause::Abandoned | Cause::FellBack if !self.is_committed() => Err(Refusal::NotCommitted),
+            Cause::Abandoned | Cause::FellBack if !self.is_committed() => Err(EventRefusal::NotCommitted),
             // The task would apply the target's own writes to it again.
-            Cause::Abandoned if self.has_entered(Step::Reverse) => Err(Refusal::Reversed),
+            Cause::Abandoned if self.has_entered(Step::Reverse) => Err(EventRefusal::Reversed),
             Cause::Abandoned | Cause::FellBack => Ok(()),
             Cause::NotReady
             | Cause::Failed(_)
@@ -211,8 +214,8 @@ impl Cutover {
             | Cause::ClientGone
             | Cause::LeaderChanged
             | Cause::Rehearsed => match (&self.undo, &self.commit_point) {
-                (Some(_), _) => Err(Refusal::Outdated),
-                (None, Some(_)) => Err(Refusal::Committed),
+                (Some(_), _) => Err(EventRefusal::Outdated),
+                (None, Some(_)) => Err(EventRefusal::Committed),
                 (None, None) => Ok(()),
             },
         }
@@ -222,12 +225,12 @@ impl Cutover {
     ///
     /// # Errors
     /// A reverse task starts at the commit point, so it can start only once.
-    pub fn check_reverse(&self) -> Result<(), Refusal> {
+    pub fn check_reverse(&self) -> Result<(), EventRefusal> {
         let rules = [
-            (self.is_committed(), Refusal::NotCommitted),
-            (!self.has_entered(Step::Reverse), Refusal::Reversed),
-            (matches!(self.step, None | Some(Step::Watch)), Refusal::Unsettled),
-            (self.plan.reverse.is_some() && self.target_position().is_some(), Refusal::Irreversible),
+            (self.is_committed(), EventRefusal::NotCommitted),
+            (!self.has_entered(Step::Reverse), EventRefusal::Reversed),
+            (matches!(self.step, None | Some(Step::Watch)), EventRefusal::Unsettled),
+            (self.plan.reverse.is_some() && self.target_position().is_some(), EventRefusal::Irreversible),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, refusal)| Err(refusal))
     }

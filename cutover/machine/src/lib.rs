@@ -31,7 +31,7 @@ pub use self::{
     cause::Cause,
     cutover::{CommitPoint, Cutover, Holds, Stage},
     decide::{GRACE_MS, Next, View},
-    event::{Event, Refusal, Secret},
+    event::{Event, EventRefusal, Secret},
     options::Options,
     step::Step,
 };

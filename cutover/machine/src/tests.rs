@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
 
 use crate::{
-    Cause, CommitPoint, Cutover, Event, GRACE_MS, Next, Options, Refusal, Stage, Step, View,
+    Cause, CommitPoint, Cutover, Event, EventRefusal, GRACE_MS, Next, Options, Stage, Step, View,
     checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Reverse, Runner, Traffic, TrafficCommand},
     plan::{Plan, ReverseTask, Role},
@@ -118,7 +118,7 @@ fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
     let mut cutover = begin(with_commands());
     run_until(&mut cutover, Some(Step::Open));
     assert_eq!(cutover.next_command(Runner::Client, 1, NOW), None);
-    assert_eq!(cutover.apply(Event::Undo(Cause::Cancelled), NOW), Err(Refusal::Committed));
+    assert_eq!(cutover.apply(Event::Undo(Cause::Cancelled), NOW), Err(EventRefusal::Committed));
     run_until(&mut cutover, None);
     assert_eq!(steps(&cutover), "check prepare pause-traffic block drain hand-over open finish reverse watch");
     assert_eq!(cutover.next_command(Runner::Master, 1, NOW), None);
@@ -174,8 +174,8 @@ fn a_reverse_task_is_added_once_and_then_only_a_fall_back_takes_the_cutover_back
     assert_eq!(cutover.check_undo(&Cause::Abandoned), Ok(()));
     cutover.apply(Event::AddReverse, NOW).unwrap();
     run_until(&mut cutover, None);
-    assert_eq!(cutover.apply(Event::AddReverse, NOW), Err(Refusal::Reversed));
-    assert_eq!(cutover.apply(Event::Undo(Cause::Abandoned), NOW), Err(Refusal::Reversed));
+    assert_eq!(cutover.apply(Event::AddReverse, NOW), Err(EventRefusal::Reversed));
+    assert_eq!(cutover.apply(Event::Undo(Cause::Abandoned), NOW), Err(EventRefusal::Reversed));
     cutover.apply(Event::Undo(Cause::FellBack), NOW).unwrap();
     run_until(&mut cutover, None);
     assert!(steps(&cutover).ends_with("finish watch reverse watch restore unblock"), "{}", steps(&cutover));

@@ -8,7 +8,7 @@ use dm_cutover::{
     proof::{self, Effort},
 };
 use dm_cutover_machine::{
-    Cause, Event, Options, Refusal,
+    Cause, Event, EventRefusal, Options,
     checklist::Topic,
     options::{BlockKind, Reverse, Runner, Traffic, TrafficCommand},
 };
@@ -156,7 +156,7 @@ pub(crate) async fn operate(
     let cutover = &record.cutover;
     let refused = |refusal| ApiError::from(Rejection::CutoverRefuses { task: cutover.task.clone(), refusal });
     if request.id != 0 && request.id != cutover.id.0 {
-        return Err(refused(Refusal::Outdated));
+        return Err(refused(EventRefusal::Outdated));
     }
     let command =
         || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
@@ -175,10 +175,10 @@ pub(crate) async fn operate(
         }
         CutoverOp::ForgetCutover => {
             if !cutover.is_settled() && !cutover.needs_decision(leading.token.term, clock::wall()) {
-                return Err(refused(Refusal::Unsettled));
+                return Err(refused(EventRefusal::Unsettled));
             }
             if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), &record) {
-                return Err(refused(Refusal::WayBackExists));
+                return Err(refused(EventRefusal::WayBackExists));
             }
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_cutover_machine::{Options, Refusal};
+use dm_cutover_machine::{EventRefusal, Options};
 use dm_model::TaskName;
 use dm_proto::pb;
 use dm_runtime::clock;
@@ -40,7 +40,7 @@ pub(crate) async fn check(
     }
     // Its reads would hold metadata locks that the outage waits for.
     if state.cutover(&task).is_some_and(|it| !it.cutover.is_settled()) {
-        return Err(Rejection::CutoverRefuses { task, refusal: Refusal::Unsettled }.into());
+        return Err(Rejection::CutoverRefuses { task, refusal: EventRefusal::Unsettled }.into());
     }
     let log = if request.workload.is_empty() {
         last.filter(|_| !request.forget_log).and_then(|job| job.log.clone())

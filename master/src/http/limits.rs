@@ -29,11 +29,11 @@ const MAX_REQUESTS: usize = 256;
 const MAX_ANONYMOUS_REQUESTS: usize = 64;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
-const INCOMPLETE: Refusal = (408, Error::BodyIncomplete { seconds: BODY_TIMEOUT.as_secs() });
-const OVERLOADED: Refusal = (503, Error::Overloaded);
+const INCOMPLETE: HttpRefusal = (408, Error::BodyIncomplete { seconds: BODY_TIMEOUT.as_secs() });
+const OVERLOADED: HttpRefusal = (503, Error::Overloaded);
 
 /// An HTTP status with its reason.
-type Refusal = (u16, Error);
+type HttpRefusal = (u16, Error);
 
 /// Separate budgets, so that callers without a role cannot lock out the others.
 pub(super) struct Limits {
@@ -48,7 +48,7 @@ struct Budget {
 }
 
 pub(super) async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
-    let refuse = |(status, error): Refusal| super::to_http(dm_openapi::Response::error(status, &error.text()));
+    let refuse = |(status, error): HttpRefusal| super::to_http(dm_openapi::Response::error(status, &error.text()));
     let budget = limits.budget(&Caller::of(request.extensions()));
     budget.run(request, next).await.unwrap_or_else(refuse)
 }
@@ -75,11 +75,11 @@ impl Limits {
 }
 
 impl Budget {
-    fn too_large(&self) -> Refusal {
+    fn too_large(&self) -> HttpRefusal {
         (413, Error::BodyTooLarge { max_bytes: self.max_body_bytes })
     }
 
-    async fn run(&self, request: Request, next: Next) -> Result<Response, Refusal> {
+    async fn run(&self, request: Request, next: Next) -> Result<Response, HttpRefusal> {
         let _slot = self.requests.try_acquire().map_err(|_| OVERLOADED)?;
         let (head, body) = request.into_parts();
         if head.headers.contains_key(header::EXPECT) && body.size_hint().lower() > self.max_body_bytes as u64 {
@@ -96,7 +96,7 @@ impl Budget {
         }
     }
 
-    async fn buffer(&self, chunks: &mut BodyDataStream) -> Result<(Vec<u8>, SemaphorePermit<'_>), Refusal> {
+    async fn buffer(&self, chunks: &mut BodyDataStream) -> Result<(Vec<u8>, SemaphorePermit<'_>), HttpRefusal> {
         let reserve = |n_bytes: usize| self.bytes.try_acquire_many(u32::try_from(n_bytes).ok()?).ok();
         let (mut body, mut memory) = (Vec::new(), reserve(0).ok_or(OVERLOADED)?);
         while let Some(chunk) = chunks.next().await {

@@ -18,4 +18,4 @@ pub use task::{
     Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, OwnershipRecord, ReportedProgress,
     StartArguments, Subtask, TableAction, TableCommand, Task, WatermarkRecord,
 };
-pub use worker::{Session, Worker};
+pub use worker::{Worker, WorkerSession};

@@ -92,7 +92,7 @@ pub enum Rejection {
     #[error("task {task} was cut over, and the application belongs on its target")]
     CutOver { task: TaskName },
     #[error("the cutover of task {task} cannot do that: {refusal}")]
-    CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::Refusal },
+    CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::EventRefusal },
     #[error(
         "the proxies of task {task} would move the application from {from} to {to}, but the task has other servers"
     )]

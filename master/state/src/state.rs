@@ -24,7 +24,7 @@ pub use self::{
     validate::{Broken, Invariant},
     views::{MetaValue, SourceAssignment, WorkerStage},
 };
-use crate::record::{ClusterRecord, CutoverRecord, Master, Route, Session, Source, Subtask, Task, Worker};
+use crate::record::{ClusterRecord, CutoverRecord, Master, Route, Source, Subtask, Task, Worker, WorkerSession};
 
 /// Everything the masters agree on. The default is the state before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct State {
     pub(crate) masters: Arc<BTreeMap<MasterName, Master>>,
     pub(crate) retired_stores: Arc<BTreeSet<String>>,
     pub(crate) workers: Arc<BTreeMap<WorkerName, Worker>>,
-    pub(crate) sessions: Arc<BTreeMap<SessionId, Session>>,
+    pub(crate) sessions: Arc<BTreeMap<SessionId, WorkerSession>>,
     pub(crate) sources: Arc<BTreeMap<SourceId, Source>>,
     pub(crate) tasks: Arc<BTreeMap<TaskName, Task>>,
     pub(crate) subtasks: Arc<BTreeMap<SubtaskId, Subtask>>,
@@ -59,7 +59,7 @@ pub struct Parts {
     /// Store ids of retired masters.
     pub retired_stores: Vec<String>,
     pub workers: Vec<Worker>,
-    pub sessions: Vec<Session>,
+    pub sessions: Vec<WorkerSession>,
     pub sources: Vec<Source>,
     pub tasks: Vec<Task>,
     pub subtasks: Vec<Subtask>,

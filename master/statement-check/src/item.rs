@@ -21,14 +21,14 @@ const TIME_LIMIT: Duration = Duration::from_secs(15);
 const MAX_GAPS: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
-enum Problem {
+enum StatementProblem {
     #[error("{0}")]
     Found(String),
     #[error("{0}")]
     NotChecked(String),
 }
 
-impl Coded for Problem {
+impl Coded for StatementProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Found(_) => {
@@ -67,14 +67,14 @@ pub async fn checklist_item(
             Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
             Effect::FullScan => Severity::Warning,
         };
-        let finding = Finding::new(severity, &Problem::Found(with_calls(&it.cause.text, it.count)));
+        let finding = Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));
         Finding { fix: it.cause.fix.clone(), ..finding }
             .with_command(migration.target_address().script(it.cause.commands.clone()))
     });
     let command = format!("dmctl check-statements {}", shell_word(migration.task.as_str()));
     let gaps = report.gaps.iter().take(MAX_GAPS).map(|it| Finding {
         fix: it.remedy.replace("with --log", &format!("with `{command} --log FILE`")),
-        ..Finding::new(Severity::NotChecked, &Problem::NotChecked(with_calls(&it.reason, it.count)))
+        ..Finding::new(Severity::NotChecked, &StatementProblem::NotChecked(with_calls(&it.reason, it.count)))
     });
     let errors = errors.into_iter().map(|it| Finding { severity: Severity::NotChecked, ..it });
     let findings: Vec<_> = found.chain(gaps).chain(errors).collect();

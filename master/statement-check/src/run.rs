@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     catalog::Catalog,
-    session::Session,
+    session::TrialConnection,
     trial::{Servers, Trial},
 };
 
@@ -70,8 +70,8 @@ impl<S: TaskStatus> Run<'_, S> {
         let known: Vec<String> = target.query("SELECT collation_name FROM information_schema.collations").await?;
         let settings = checklist::session_differences(&mut self.server, &mut target, collations).await?;
         let mut servers = Servers {
-            source: Session::new(&source.config.from, Side::Source),
-            target: Session::new(&migration.target, Side::Target),
+            source: TrialConnection::new(&source.config.from, Side::Source),
+            target: TrialConnection::new(&migration.target, Side::Target),
             catalog: &catalog,
             differences: &Target { settings, collations: known.into_iter().collect() },
             limiter,

@@ -12,7 +12,7 @@ use dm_mysql::{Connector, Error, Purpose, ServerFacts, SingleStatement, error_nu
 use dm_statement::{
     PlainRead, Preparable, Side,
     verdict::{
-        Refusal,
+        ErrorReply,
         answer::{Column, ColumnKind, Row},
         plan::Access,
     },
@@ -30,16 +30,16 @@ const MAX_BYTES: usize = 8 << 20;
 const INTERRUPTED: u16 = 1317;
 
 /// The outer error ends the check; the inner one is about the statement.
-pub(crate) type Reply<T> = dm_mysql::Result<Result<T, Refusal>>;
+pub(crate) type Reply<T> = dm_mysql::Result<Result<T, ErrorReply>>;
 
 /// Connects on demand, and again after a statement was killed.
-pub(crate) struct Session {
+pub(crate) struct TrialConnection {
     connector: Connector,
     side: Side,
     link: Option<Link>,
     settings: Settings,
     /// The application's SET statements that the server has refused.
-    pub(crate) refused_settings: BTreeMap<String, Refusal>,
+    pub(crate) refused_settings: BTreeMap<String, ErrorReply>,
 }
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ enum Mode {
     Reading,
 }
 
-impl Session {
+impl TrialConnection {
     pub(crate) fn new(config: &DbConfig, side: Side) -> Self {
         // The application's sessions do not have the task's variables.
         let config = DbConfig { session: [].into(), ..config.clone() };
@@ -122,13 +122,13 @@ impl Session {
         let reply = match result {
             Ok(Ok(Some(result))) => Ok(result),
             Ok(Err(mysql_async::Error::Server(error))) if !error_number::ends_connection(error.code) => {
-                Err(Refusal { number: error.code, message: error.message })
+                Err(ErrorReply { number: error.code, message: error.message })
             }
             // A row that is too large fails the connection. If the server is gone, the next login reports that.
             Ok(Ok(None) | Err(_)) | Err(_) => {
                 let (seconds, mib) = (TIME_LIMIT.as_secs(), MAX_BYTES >> 20);
                 let message = format!("no complete answer within {seconds} s, {MAX_ROWS} rows and {mib} MiB");
-                return Ok(Err(Refusal { number: INTERRUPTED, message }));
+                return Ok(Err(ErrorReply { number: INTERRUPTED, message }));
             }
         };
         link.is_busy = false;
@@ -155,14 +155,14 @@ impl Link {
     }
 
     /// Returns the application's settings that the server refuses. They keep their defaults.
-    async fn set(&mut self, settings: &Settings, mode: Mode) -> dm_mysql::Result<Vec<(String, Refusal)>> {
+    async fn set(&mut self, settings: &Settings, mode: Mode) -> dm_mysql::Result<Vec<(String, ErrorReply)>> {
         let (old_settings, old_mode) = self.state.replace((settings.clone(), mode)).unzip();
         let mut refused = Vec::new();
         if old_settings.as_ref() != Some(settings) {
             self.execute("SET NAMES utf8mb4, sql_mode = @@global.sql_mode, time_zone = @@global.time_zone").await?;
             for sql in assignments(settings) {
                 if let Err(mysql_async::Error::Server(error)) = self.conn.query_drop(&sql).await {
-                    refused.push((sql, Refusal { number: error.code, message: error.message }));
+                    refused.push((sql, ErrorReply { number: error.code, message: error.message }));
                 }
             }
             self.execute("SET character_set_client = utf8mb4, character_set_results = utf8mb4").await?;

@@ -4,7 +4,7 @@ use dm_mysql::Result;
 use dm_statement::{
     Certainty, PlainRead, Preparable,
     verdict::{
-        Diagnosis, Outcome, Refusal, Target, Unchecked,
+        Diagnosis, ErrorReply, Outcome, Target, Unchecked,
         answer::{Answer, Aspect, Comparison, Evidence},
         plan,
     },
@@ -14,15 +14,15 @@ use dm_workload::{Kind, Sample};
 
 use crate::{
     catalog::Catalog,
-    session::{MAX_ROWS, Reply, Session},
+    session::{MAX_ROWS, Reply, TrialConnection},
 };
 
 const ROWS_EXAMINED: &str = "SHOW SESSION STATUS LIKE 'Handler_read%'";
 
 /// The sessions in both servers, and what is known about them.
 pub(crate) struct Servers<'a> {
-    pub(crate) source: Session,
-    pub(crate) target: Session,
+    pub(crate) source: TrialConnection,
+    pub(crate) target: TrialConnection,
     pub(crate) catalog: &'a Catalog,
     pub(crate) differences: &'a Target,
     pub(crate) limiter: &'a Limiter,
@@ -37,7 +37,7 @@ pub(crate) struct Trial<'a> {
     pub(crate) full_scan: Option<(Outcome, String)>,
     pub(crate) evidence: Evidence,
     /// The target's last error during execution.
-    error: Option<Refusal>,
+    error: Option<ErrorReply>,
 }
 
 impl<'a> Trial<'a> {
@@ -136,7 +136,7 @@ impl<'a> Trial<'a> {
 }
 
 /// Charges `limiter` with the rows that the server has examined, and the bytes that it has sent.
-async fn answer(session: &mut Session, read: &PlainRead, limiter: &Limiter) -> Reply<Answer> {
+async fn answer(session: &mut TrialConnection, read: &PlainRead, limiter: &Limiter) -> Reply<Answer> {
     let n_before = if limiter.is_limited() { session.sum(ROWS_EXAMINED).await?.ok() } else { None };
     let mut reply = session.read(read).await?.map(|result| {
         limiter.charge(0, result.size_bytes as u64);

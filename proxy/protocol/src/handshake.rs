@@ -26,6 +26,6 @@ mod tests;
 pub use greeting::Greeting;
 pub use keyring::Keyring;
 pub use mysql_common::constants::CapabilityFlags;
-pub use reply::{FAST_AUTH, FULL_AUTH, KEY_REQUEST, MORE_DATA, Refusal, Reply};
-pub use response::Response;
+pub use reply::{AuthReply, ErrorPacket, FAST_AUTH, FULL_AUTH, KEY_REQUEST, MORE_DATA};
+pub use response::HandshakeResponse;
 pub use secret::{Plugin, Proof, Secret, xor};

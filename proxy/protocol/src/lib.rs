@@ -2,9 +2,9 @@
 //! state moves to another server (ADR 83). Clients and servers may be hostile: nothing panics, and memory is bounded.
 //!
 //! ```
-//! use dm_proxy_protocol::{Dialect, IdleTransactions, Pin, Session};
+//! use dm_proxy_protocol::{Dialect, IdleTransactions, Pin, SessionTracker};
 //!
-//! let mut session = Session::new(0, Dialect::of("8.4.3"), None);
+//! let mut session = SessionTracker::new(0, Dialect::of("8.4.3"), None);
 //! let mut to_server = Vec::new();
 //! session.on_client(&mut &b"\x06\0\0\0\x03BEGIN"[..], &mut to_server, &|id| id)?;
 //! session.on_server(&mut [7, 0, 0, 1, 0, 0, 0, 3, 0, 0, 0])?;
@@ -32,7 +32,7 @@ mod tests;
 pub use dialect::Dialect;
 pub use error::{Error, Pin, Untracked, Violation};
 pub use link::Link;
-pub use session::{Executed, IdleTransactions, Session, Step};
+pub use session::{Executed, IdleTransactions, SessionTracker, Step};
 pub use snapshot::Snapshot;
 pub use sql::Programs;
 pub use standby::Standby;

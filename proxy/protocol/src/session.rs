@@ -17,21 +17,21 @@ use command::Command;
 pub use transaction::IdleTransactions;
 use transaction::Transaction;
 
-/// What the caller of [`Session::on_client`] does next.
+/// What the caller of [`SessionTracker::on_client`] does next.
 #[derive(PartialEq, Eq)]
 pub enum Step {
     /// Write the output to the server.
     Forward,
-    /// Call [`Session::prelude`], then write the output.
+    /// Call [`SessionTracker::prelude`], then write the output.
     Prelude,
-    /// Authenticate with this payload of `COM_CHANGE_USER`, then call [`Session::change_user`].
+    /// Authenticate with this payload of `COM_CHANGE_USER`, then call [`SessionTracker::change_user`].
     ChangeUser(Vec<u8>),
     /// Write the output, and close both connections.
     Quit,
 }
 
 /// Follows the bytes of a connection in both directions, in pieces of any size.
-pub struct Session {
+pub struct SessionTracker {
     capabilities: u32,
     dialect: Dialect,
     head: Head,
@@ -60,7 +60,7 @@ enum Phase {
     Receiving,
 }
 
-impl Session {
+impl SessionTracker {
     /// Starts after the OK packet of a login. `capabilities` must not include compression, query attributes or
     /// optional metadata.
     pub fn new(capabilities: u32, dialect: Dialect, database: Option<&[u8]>) -> Self {
@@ -227,7 +227,7 @@ impl Session {
 
 /// A statement that the server has executed.
 pub struct Executed<'a> {
-    session: &'a Session,
+    session: &'a SessionTracker,
     pub is_prepared: bool,
     /// It contains a `SET` statement.
     pub is_set: bool,

@@ -1,12 +1,12 @@
 //! What needs no server. `tests/cases/proxy_sessions/state` moves sessions between real ones.
 
 use crate::packet::{Fields, MAX_PAYLOAD_BYTES, header};
-use crate::{Dialect, IdleTransactions, Pin, Session, Standby, Step, Untracked};
+use crate::{Dialect, IdleTransactions, Pin, SessionTracker, Standby, Step, Untracked};
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 
-fn session() -> Session {
-    Session::new(1 << 24, Dialect::MySql, Some(b"shop"))
+fn session() -> SessionTracker {
+    SessionTracker::new(1 << 24, Dialect::MySql, Some(b"shop"))
 }
 
 fn frame(payload: &[u8], sequence: u8) -> Vec<u8> {
@@ -17,7 +17,7 @@ fn frame(payload: &[u8], sequence: u8) -> Vec<u8> {
 }
 
 /// Returns what the server gets.
-fn send(session: &mut Session, bytes: &[u8]) -> Vec<u8> {
+fn send(session: &mut SessionTracker, bytes: &[u8]) -> Vec<u8> {
     let mut output = Vec::new();
     for mut chunk in bytes.chunks(1 + bytes.len() / 100) {
         assert!(session.on_client(&mut chunk, &mut output, &|id| id + 1000) == Ok(Step::Forward) && chunk.is_empty());
@@ -25,14 +25,14 @@ fn send(session: &mut Session, bytes: &[u8]) -> Vec<u8> {
     output
 }
 
-fn run(session: &mut Session, payload: &[u8]) -> Vec<u8> {
+fn run(session: &mut SessionTracker, payload: &[u8]) -> Vec<u8> {
     let output = send(session, &frame(payload, 0));
     session.on_server(&mut frame(OK, 1)).unwrap();
     output[4..].to_vec()
 }
 
 /// The server's id is 9, the client's 1.
-fn prepared(text: &str) -> Session {
+fn prepared(text: &str) -> SessionTracker {
     let (mut session, n_parameters) = (session(), text.matches('?').count());
     send(&mut session, &frame(&[b"\x16", text.as_bytes()].concat(), 0));
     let mut reply =

@@ -17,7 +17,7 @@ pub struct Options {
 /// Observes the commands of one session.
 pub trait Recorder: Send {
     /// Called after every response, before the next command is read. It must not block.
-    fn record(&mut self, session: &dm_proxy_protocol::Session);
+    fn record(&mut self, session: &dm_proxy_protocol::SessionTracker);
 }
 
 impl Options {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use dm_proxy_gate::{Policy, Side};
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link as _, Pin, Programs, Session, Snapshot, Step};
+use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link as _, Pin, Programs, SessionTracker, Snapshot, Step};
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -38,7 +38,7 @@ thread_local! {
 pub(crate) struct Pump<'a> {
     ticket: &'a Ticket,
     pub(crate) identity: Identity,
-    pub(crate) protocol: Session,
+    pub(crate) protocol: SessionTracker,
     pub(crate) side: Side,
     pub(crate) connection_id: u32,
     /// When bytes of the client were last forwarded.
@@ -53,7 +53,7 @@ pub(crate) struct Pump<'a> {
 impl<'a> Pump<'a> {
     pub(crate) fn new(ticket: &'a Ticket, side: Side, client: Stream, server: Connection, identity: Identity) -> Self {
         let mut protocol =
-            Session::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database());
+            SessionTracker::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database());
         protocol.on_login(server.status);
         Self {
             ticket,

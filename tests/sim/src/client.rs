@@ -8,7 +8,7 @@ use dm_state::{ClientId, ClientSeq, Command, Reply, command::PutMeta};
 
 use crate::{
     history::{self, Event, Op},
-    master::{Outcome, Refusal, Service},
+    master::{Outcome, ProposalRefusal, Service},
     network::{self, Addr},
     runtime::{self, sleep, timeout},
     world,
@@ -75,8 +75,10 @@ impl Client {
                 // a repetition that is too old to be known, say
                 Ok(Ok(Outcome::Done { .. })) => break,
                 Ok(Ok(Outcome::Refused(refusal))) => match refusal {
-                    Refusal::NotLeader { leader } => self.turn_to(leader.filter(|leader| *leader != self.master)),
-                    Refusal::Transferring | Refusal::NoQuorum => self.turn_to(None),
+                    ProposalRefusal::NotLeader { leader } => {
+                        self.turn_to(leader.filter(|leader| *leader != self.master))
+                    }
+                    ProposalRefusal::Transferring | ProposalRefusal::NoQuorum => self.turn_to(None),
                 },
                 Ok(Ok(Outcome::Unknown)) | Ok(Err(_)) | Err(_) => {
                     is_unknown = true;

@@ -14,7 +14,7 @@ use dm_state::State;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 
 pub use self::{
-    propose::{Outcome, Refusal},
+    propose::{Outcome, ProposalRefusal},
     start::{FOUNDERS, start},
 };
 use crate::{leader::Leading, runtime::WatchReceiver, types::Raft};

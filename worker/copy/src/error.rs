@@ -92,7 +92,7 @@ pub enum Error {
     Translate {
         table: TableName,
         #[source]
-        source: dm_translate::Refusal,
+        source: dm_translate::TranslationRefusal,
     },
     #[error(transparent)]
     Route(#[from] dm_rules::Error),

@@ -24,7 +24,7 @@ use crate::{config::Config, name_case::Spelling};
 
 /// Why a statement cannot be ignored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum StatementFormatRefusal {
     #[error("it changes {table}")]
     Changes { table: TableName },
     #[error("it can change {table} through {through}")]
@@ -37,7 +37,7 @@ pub enum Refusal {
     Unreadable,
 }
 
-impl Coded for Refusal {
+impl Coded for StatementFormatRefusal {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Changes { table } if is_checksum_table(table) => (
@@ -65,14 +65,14 @@ pub(crate) enum Verdict {
     Ignore,
     /// Trace the statement again when the consequences of this effect are known.
     LookUp(Effect),
-    Stop(Refusal),
+    Stop(StatementFormatRefusal),
 }
 
 /// The source's definitions as of the event that is being read, as far as statements have needed them.
 #[derive(Debug, Default)]
 pub(crate) struct Tracer {
     /// The consequences of each effect that was looked up, or why they cannot be determined.
-    known: BTreeMap<Effect, Result<BTreeSet<Effect>, Refusal>>,
+    known: BTreeMap<Effect, Result<BTreeSet<Effect>, StatementFormatRefusal>>,
     asked: Option<Effect>,
     /// Tables that are not replicated, and were created after the last trigger or foreign key. A later DROP of such a
     /// table hides nothing.
@@ -82,9 +82,9 @@ pub(crate) struct Tracer {
 impl Tracer {
     /// `schema`: the database of the statement's session.
     pub(crate) fn trace(&mut self, statement: &Statement, schema: &str, config: &Config) -> Verdict {
-        let Some(direct) = statement.effects(schema) else { return Verdict::Stop(Refusal::Unreadable) };
+        let Some(direct) = statement.effects(schema) else { return Verdict::Stop(StatementFormatRefusal::Unreadable) };
         if let Some(table) = replicated_table(&direct, config) {
-            return Verdict::Stop(Refusal::Changes { table });
+            return Verdict::Stop(StatementFormatRefusal::Changes { table });
         }
         let (mut pending, mut seen) = (Vec::from_iter(&direct), BTreeSet::new());
         while let Some(effect) = pending.pop() {
@@ -97,7 +97,12 @@ impl Tracer {
                 None => return Verdict::LookUp(self.asked.insert(effect).clone()),
                 Some(Err(refusal)) => return Verdict::Stop(refusal.clone()),
                 Some(Ok(next)) => match replicated_table(next, config) {
-                    Some(table) => return Verdict::Stop(Refusal::Reaches { table, through: effect.object().clone() }),
+                    Some(table) => {
+                        return Verdict::Stop(StatementFormatRefusal::Reaches {
+                            table,
+                            through: effect.object().clone(),
+                        });
+                    }
                     None => pending.extend(next),
                 },
             }
@@ -121,9 +126,9 @@ impl Tracer {
         let found = match current {
             Consequences::Known(effects) if !is_redefined => Ok(effects),
             _ if is_write && (is_checksum_table(&object) || self.plain_tables.contains(&object)) => Ok(BTreeSet::new()),
-            Consequences::Hidden { grant } if !is_redefined => Err(Refusal::Hidden { object, grant }),
-            Consequences::Known(_) | Consequences::Hidden { .. } => Err(Refusal::Redefined { object }),
-            Consequences::Unreadable => Err(Refusal::Unreadable),
+            Consequences::Hidden { grant } if !is_redefined => Err(StatementFormatRefusal::Hidden { object, grant }),
+            Consequences::Known(_) | Consequences::Hidden { .. } => Err(StatementFormatRefusal::Redefined { object }),
+            Consequences::Unreadable => Err(StatementFormatRefusal::Unreadable),
         };
         self.known.insert(effect, found);
     }

@@ -13,7 +13,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_row::{literal, mapping};
-use dm_translate::Refusal;
+use dm_translate::TranslationRefusal;
 
 use crate::source::xa::Xid;
 
@@ -58,7 +58,7 @@ pub enum Error {
     #[error("a row event comes without its table map")]
     NoTableMap,
     #[error("only binlog_format = ROW can be replicated: this statement is in the binlog as text, and {0}")]
-    StatementFormat(crate::statement_format::Refusal),
+    StatementFormat(crate::statement_format::StatementFormatRefusal),
     #[error("a transaction was rolled back, but its rows in {table} stay, because the table has no transactions")]
     RolledBack { table: TableName },
     #[error("a transaction of several slices was rolled back when its first slices were on their way to the target")]
@@ -116,7 +116,7 @@ pub enum Error {
     #[error("cannot understand the statement")]
     ParseDdl(#[from] dm_ddl::Error),
     #[error(transparent)]
-    Translate(#[from] Refusal),
+    Translate(#[from] TranslationRefusal),
     #[error("the statement's text is not valid in the charset of its client ({charset})")]
     Unreadable { charset: &'static str },
     #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
@@ -124,7 +124,7 @@ pub enum Error {
     #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
-    OnlineSwap { table: TableName, problem: dm_schema::online_ddl::Problem },
+    OnlineSwap { table: TableName, problem: dm_schema::online_ddl::SwapProblem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(
@@ -400,7 +400,7 @@ impl RunError {
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
     pub(crate) fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
         let report = match error {
-            Error::Translate(Refusal::Unsupported(unsupported)) => unsupported.to_report(),
+            Error::Translate(TranslationRefusal::Unsupported(unsupported)) => unsupported.to_report(),
             other => Report::of(other, Retry::Never),
         };
         Self::of_ddl_report(report, span, sql)

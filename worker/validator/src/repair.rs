@@ -18,7 +18,7 @@ use dm_store::{
 };
 use dm_validation::{
     record::{DifferenceKind, DifferenceState, StoredDifference},
-    repair::{Action, Refusal},
+    repair::{Action, RepairRefusal},
     row::Key,
 };
 use tokio::time::sleep;
@@ -116,7 +116,7 @@ impl Repairer {
             return Ok(ids.iter().map(|id| (*id, Outcome::Refused("the task was cut over".to_owned()))).collect());
         }
         let (mut lane, subtask) = (self.job.context.scan_lane().await?, &self.job.context.subtask);
-        let misfit = |id: u64| (id, Outcome::Refused(Refusal::DefinitionMismatch.as_str().to_owned()));
+        let misfit = |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
         // All shards are read, because a key does not determine whose row it is.
         let comparison =
             match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut lane.servers).await? {
@@ -146,7 +146,7 @@ impl Repairer {
         outcomes.extend(tried.into_iter().map(|(id, outcome, key)| match outcome {
             // The hold may have expired, so one mismatch proves nothing.
             Outcome::Repaired(_) if !equal.contains(&key) => {
-                (id, Outcome::Again(Refusal::ValueNotKept.as_str().to_owned()))
+                (id, Outcome::Again(RepairRefusal::ValueNotKept.as_str().to_owned()))
             }
             outcome => (id, outcome),
         }));
@@ -186,7 +186,7 @@ async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDiffere
         // An earlier attempt wrote the row, yet it is missing: the target stored other values. Another INSERT could add
         // a second such row.
         (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
-            Outcome::Refused(Refusal::ValueNotKept.as_str().to_owned())
+            Outcome::Refused(RepairRefusal::ValueNotKept.as_str().to_owned())
         }
         (_, Ok(mut statements)) => {
             let scope =

@@ -11,7 +11,7 @@ use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 use super::schema;
 use crate::{
     Connector, Error, Purpose, Result, SingleStatement, error_number,
-    pipeline::{self, Refusal},
+    pipeline::{self, StatementError},
     single_statement::Warning,
 };
 
@@ -90,7 +90,9 @@ impl Scratch {
         let answers = replies.into_iter().zip(&requests).map(|(reply, request)| match reply {
             Ok(warnings) => Ok(CreateAnswer::of_warnings(warnings)),
             Err(refusal) if refusal.statement_idx + 1 == request.len() => Err(Error::query(DOING)(refusal.into())),
-            Err(Refusal { error, .. }) => Ok(CreateAnswer::Refused { number: error.code, message: error.message }),
+            Err(StatementError { error, .. }) => {
+                Ok(CreateAnswer::Refused { number: error.code, message: error.message })
+            }
         });
         answers.collect()
     }

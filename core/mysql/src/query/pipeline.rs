@@ -12,18 +12,18 @@ use crate::error_number;
 const PACKET_BYTES: usize = 256 << 10;
 
 /// The rows of all statements of a request, or the error that ended it.
-pub type Reply = Result<Vec<Row>, Refusal>;
+pub type Reply = Result<Vec<Row>, StatementError>;
 
 /// A server's error that leaves the connection usable.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct StatementError {
     /// The statement's index in its request.
     pub statement_idx: usize,
     pub error: ServerError,
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<StatementError> for Error {
+    fn from(refusal: StatementError) -> Self {
         Self::Server(refusal.error)
     }
 }
@@ -43,7 +43,7 @@ pub async fn run(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Reply>
         let sent = send(conn, packet, &mut replies, &mut statement_idx).with_subscriber(NoSubscriber::default()).await;
         match sent {
             Err(Error::Server(error)) if !error_number::ends_connection(error.code) => {
-                replies.push(Err(Refusal { statement_idx, error }));
+                replies.push(Err(StatementError { statement_idx, error }));
             }
             sent => sent?,
         }

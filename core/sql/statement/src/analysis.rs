@@ -7,7 +7,7 @@ use dm_ddl::{ParseContext, SqlMode};
 use dm_model::TableName;
 use dm_workload::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
 
-use crate::answer::Answer;
+use crate::answer::Promise;
 use crate::catalog::{Catalog, Relation, Side};
 use crate::digest;
 use crate::outline::{Outline, Reference};
@@ -54,7 +54,7 @@ pub struct Preparable {
 #[derive(Debug, Clone)]
 pub struct PlainRead {
     statement: Preparable,
-    answer: Answer,
+    answer: Promise,
 }
 
 impl Preparable {
@@ -97,7 +97,7 @@ impl PlainRead {
         &self.statement
     }
 
-    pub fn answer(&self) -> &Answer {
+    pub fn answer(&self) -> &Promise {
         &self.answer
     }
 }
@@ -175,9 +175,9 @@ fn prove(sample: &Sample, database: &str, context: &ParseContext, catalog: &dyn 
     if sample.form != Form::Complete || !outline.is_plain_read() {
         return Ok(Analysis::Prepare(statement));
     }
-    let mut answer = Answer::of(&outline, catalog);
+    let mut answer = Promise::of(&outline, catalog);
     for view in &source_views {
-        answer.include(&Answer::of(view, catalog));
+        answer.include(&Promise::of(view, catalog));
     }
     Ok(Analysis::Read(PlainRead { statement, answer }))
 }

@@ -17,7 +17,7 @@ const MAX_KEYS: usize = 128;
 
 /// What may be compared between two results of one query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Promise {
     pub certainty: Certainty,
     /// The result's columns, from 0, that are the first keys of ORDER BY. Strings that the collation takes for equal
     /// may come in any order.
@@ -39,7 +39,7 @@ pub enum Certainty {
     Sequence,
 }
 
-impl Answer {
+impl Promise {
     pub(crate) fn of(outline: &Outline, catalog: &dyn Catalog) -> Self {
         let mut queries = Queries { outline, catalog, outermost: None };
         if !outline.is_volatile() {
@@ -67,7 +67,7 @@ impl Answer {
 struct Queries<'a> {
     outline: &'a Outline,
     catalog: &'a dyn Catalog,
-    outermost: Option<Answer>,
+    outermost: Option<Promise>,
 }
 
 impl Visitor for Queries<'_> {
@@ -104,8 +104,8 @@ impl Visitor for Queries<'_> {
 
 impl Queries<'_> {
     /// The answer before LIMIT, if that of every subquery is certain.
-    fn body(&self, body: &SetExpr, order: &[&Expr]) -> Answer {
-        let mut answer = Answer::new(Certainty::Rows);
+    fn body(&self, body: &SetExpr, order: &[&Expr]) -> Promise {
+        let mut answer = Promise::new(Certainty::Rows);
         match body {
             SetExpr::Select(select) => return self.select(select, order),
             SetExpr::SetOperation { left, right, .. } => {
@@ -117,10 +117,12 @@ impl Queries<'_> {
         answer
     }
 
-    fn select(&self, select: &Select, order: &[&Expr]) -> Answer {
-        let GroupByExpr::Expressions(groups, rollup) = &select.group_by else { return Answer::new(Certainty::Nothing) };
+    fn select(&self, select: &Select, order: &[&Expr]) -> Promise {
+        let GroupByExpr::Expressions(groups, rollup) = &select.group_by else {
+            return Promise::new(Certainty::Nothing);
+        };
         if groups.len() + order.len() > MAX_KEYS {
-            return Answer::new(Certainty::Nothing);
+            return Promise::new(Certainty::Nothing);
         }
         let scope = Scope::of(select, self.outline, self.catalog);
         let items = &select.projection;
@@ -141,14 +143,14 @@ impl Queries<'_> {
             || items.iter().all(|it| in_group.has_item(it)) && select.having.iter().all(|it| in_group.has(it));
         if calls.is_plan_dependent || (is_grouped && !is_full_group()) {
             let values_select_rows = is_distinct || select.having.is_some();
-            return Answer::new(if values_select_rows { Certainty::Nothing } else { Certainty::RowCount });
+            return Promise::new(if values_select_rows { Certainty::Nothing } else { Certainty::RowCount });
         }
 
         // A row that stands for several is sorted by the key of any of them.
         let in_duplicates = scope.fixed_by(&positioned);
         let has_one_key = |it: &&Expr| (!is_grouped || in_group.has(it)) && (!is_distinct || in_duplicates.has(it));
         if !rollup.is_empty() || (is_grouped && is_distinct) || !order.iter().all(has_one_key) {
-            return Answer::new(Certainty::Rows);
+            return Promise::new(Certainty::Rows);
         }
         let in_tie = scope.fixed_by(&order);
         let has_no_ties = if is_grouped {
@@ -157,7 +159,7 @@ impl Queries<'_> {
             in_tie.has_all_tables()
         };
         let has_equal_ties = !has_no_ties && !is_grouped && items.iter().all(|it| in_tie.has_item(it));
-        Answer {
+        Promise {
             certainty: if has_no_ties || has_equal_ties { Certainty::Sequence } else { Certainty::Rows },
             sort_columns: order.iter().map_while(|key| positioned.iter().position(|it| it == key)).collect(),
             merges_rows: has_equal_ties,

@@ -45,6 +45,6 @@ mod text;
 pub mod verdict;
 
 pub use analysis::{Analysis, PlainRead, Preparable, STACK_BYTES, analyze};
-pub use answer::{Answer, Certainty};
+pub use answer::{Certainty, Promise};
 pub use catalog::{Catalog, Relation, Side};
 pub use reason::Reason;

@@ -21,7 +21,7 @@ mod unchecked;
 pub mod uuid;
 
 pub use self::{
-    diagnosis::{Diagnosis, Refusal, Target},
+    diagnosis::{Diagnosis, ErrorReply, Target},
     report::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Verdict},
     table_pair::TablePair,
     tally::{Outcome, Tally},

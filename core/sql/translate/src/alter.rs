@@ -20,7 +20,7 @@ use self::steps::StepPlan;
 use crate::check::doubt::Doubt;
 use crate::check::duplicates::Duplicates;
 use crate::implicit_keys::ImplicitKeys;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::rewrite::clauses::{Clauses, redefine, translate_clauses};
 use crate::source_ddl::SourceDdl;
 use crate::text::{joined, table_of, text_of_clauses};
@@ -50,7 +50,7 @@ impl<'a> AlterPlanner<'a> {
         &mut self,
         target: Option<&TableName>,
         first: Vec<String>,
-    ) -> Result<Vec<(String, u32)>, Refusal> {
+    ) -> Result<Vec<(String, u32)>, TranslationRefusal> {
         let Body::AlterTable(alter) = &self.ddl.piece.statement().body else { return Ok(Vec::new()) };
         let table = table_of(self.ddl.piece);
         let mut statements = Vec::new();
@@ -105,7 +105,7 @@ impl<'a> AlterPlanner<'a> {
         head: &str,
         clauses: &str,
         target: Option<&TableName>,
-    ) -> Result<Option<String>, Refusal> {
+    ) -> Result<Option<String>, TranslationRefusal> {
         let named = self.keys.with_foreign_keys(
             self.ddl,
             self.warnings,
@@ -120,7 +120,7 @@ impl<'a> AlterPlanner<'a> {
 
     /// The clause that removes AUTO_INCREMENT from a column before a generated column begins to use it, which only
     /// MariaDB allows.
-    fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
+    fn remove_auto_increment(&mut self) -> Result<Option<String>, TranslationRefusal> {
         let loses = |it: &&Column| {
             self.ddl.mapping.loses_auto_increment(self.ddl.after, it)
                 && !self.ddl.mapping.loses_auto_increment(self.ddl.before, it)

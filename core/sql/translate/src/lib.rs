@@ -23,7 +23,7 @@
 //! let (create, warnings) = translator.translate_create("CREATE TABLE orders (id UUID)", "shop")?;
 //! assert!(create.text().to_uppercase().contains("CHAR(36)"));
 //! assert_eq!(warnings.len(), 1);
-//! # Ok::<(), dm_translate::Refusal>(())
+//! # Ok::<(), dm_translate::TranslationRefusal>(())
 //! ```
 
 mod advice;
@@ -50,7 +50,7 @@ pub use check::computed::ComputedValues;
 pub use collation::{Collations, has_same_rules};
 pub use dm_ddl::{Capabilities, CollationPolicy, Feature};
 pub use dm_model::Product;
-pub use refusal::{Refusal, Unsupported, VALUE_FOUND};
+pub use refusal::{TranslationRefusal, Unsupported, VALUE_FOUND};
 pub use servers::Servers;
 pub use source_ddl::Subject;
 pub use translator::check_names::without_check_names;

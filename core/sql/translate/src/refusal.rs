@@ -53,7 +53,7 @@ pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
 pub(crate) const VALUE_REFUSED: [u16; 9] = [1138, 1264, 1265, 1292, 1366, 1406, 1690, 3140, 8033];
 
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum TranslationRefusal {
     #[error("the target lacks the collation {name}, and `collation_compatible: strict` forbids {nearest} instead")]
     Collation { name: String, nearest: String },
     #[error("{}", .0.message)]
@@ -75,7 +75,7 @@ pub struct Unsupported {
     pub(crate) own_errors: &'static [u16],
 }
 
-impl Coded for Refusal {
+impl Coded for TranslationRefusal {
     fn code(&self) -> Code {
         match self {
             Self::Collation { .. } => COLLATION,
@@ -162,13 +162,13 @@ impl Unsupported {
 
 /// Refuses a storage engine that has no substitute, before the table exists: a TRUNCATE of a MERGE table would empty
 /// other tables of the target.
-pub(crate) fn check_engines(piece: &Piece, target: Product) -> Result<(), Refusal> {
+pub(crate) fn check_engines(piece: &Piece, target: Product) -> Result<(), TranslationRefusal> {
     // TiDB stores the rows of these engines like any others.
     let lacks_rollback = |name: &str| target != Product::TiDb && matches!(name, "BLACKHOLE" | "COLUMNSTORE");
     let mut engines = named_engines(piece.statement()).into_iter();
     engines
         .find(|name| is_external_engine(name) || lacks_rollback(name))
-        .map_or(Ok(()), |name| Err(Refusal::Engine { name }))
+        .map_or(Ok(()), |name| Err(TranslationRefusal::Engine { name }))
 }
 
 /// The command that executes these statements in place of the refused one.

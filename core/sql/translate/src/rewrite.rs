@@ -15,7 +15,7 @@ use dm_ddl::table::{of_collation, standard_name};
 use dm_ddl::{CollationPolicy, Editor};
 
 use crate::collation::{charset_of, describe};
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::source_ddl::SourceDdl;
 
 /// The edits to the definitions in one statement.
@@ -38,12 +38,14 @@ impl<'a> Rewrite<'a> {
 
     /// Returns the target's collation for a source collation. A substitute causes a warning, or an error under
     /// `collation_compatible: strict`. `old` is the collation before the ALTER, which limits TiDB's choices.
-    fn choose(&mut self, collation: &str, old: Option<&str>) -> Result<String, Refusal> {
+    fn choose(&mut self, collation: &str, old: Option<&str>) -> Result<String, TranslationRefusal> {
         let chosen = self.ddl.mapping.in_target(collation, old);
         match self.ddl.mapping.policy() {
             _ if chosen == collation => {}
             CollationPolicy::Loose => self.warn(describe(collation, &chosen)),
-            CollationPolicy::Strict => return Err(Refusal::Collation { name: collation.to_owned(), nearest: chosen }),
+            CollationPolicy::Strict => {
+                return Err(TranslationRefusal::Collation { name: collation.to_owned(), nearest: chosen });
+            }
         }
         Ok(chosen)
     }
@@ -53,7 +55,7 @@ impl<'a> Rewrite<'a> {
         &mut self,
         (charset, collation): (Option<&str>, Option<&str>),
         old: Option<&str>,
-    ) -> Result<Option<String>, Refusal> {
+    ) -> Result<Option<String>, TranslationRefusal> {
         let Some(meant) = self.ddl.mapping.resolve(charset, collation).filter(|name| name != "binary") else {
             return Ok(None);
         };

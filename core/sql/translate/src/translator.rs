@@ -32,7 +32,7 @@ use crate::collation::{Collations, has_same_rules};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
-use crate::refusal::{Refusal, Unsupported, VALUE_REFUSED, check_engines};
+use crate::refusal::{TranslationRefusal, Unsupported, VALUE_REFUSED, check_engines};
 use crate::rewrite::Rewrite;
 use crate::servers::Servers;
 use crate::source_ddl::{SourceDdl, Subject};
@@ -87,7 +87,7 @@ impl Translator {
     ///
     /// # Errors
     /// The target has nothing that gives the same rows, or the policy forbids a substitute.
-    pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+    pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
         check_engines(piece, self.servers.target.product)?;
         match &piece.statement().body {
             Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
@@ -108,7 +108,7 @@ impl Translator {
     ///
     /// # Errors
     /// As [`translate`](Self::translate).
-    pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
+    pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), TranslationRefusal> {
         let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
         let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(dm_ddl::Error::Empty)?;
         check_engines(&piece, self.servers.target.product)?;
@@ -215,7 +215,7 @@ impl Translator {
     }
 
     /// Translates CREATE TABLE or database DDL. `target` is the new table's name in the target, if it differs.
-    fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
+    fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, TranslationRefusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(None, None).unzip();
         let ddl = self.source_ddl(&piece, None, after.as_ref());
@@ -240,7 +240,7 @@ impl Translator {
     }
 
     /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
-    fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+    fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
         let plain = without_version_comments(piece, self.servers.target.product)?;
         let (text, is_portable) = alter_for_index(&plain);
         let translation = self.alter(&piece.sibling(&text)?, subject)?;
@@ -253,11 +253,15 @@ impl Translator {
 
     /// Normalizes the ALTER, plans its statements, and puts the doubts before them. Steps that the target may reject
     /// carry the reason, and advice for the operator.
-    fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+    fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
         let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
         if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
             let message = format!("DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses");
-            return Err(Refusal::Unsupported(Unsupported { message, advice: copy_again(piece), own_errors: &[] }));
+            return Err(TranslationRefusal::Unsupported(Unsupported {
+                message,
+                advice: copy_again(piece),
+                own_errors: &[],
+            }));
         }
         // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may leave no clause.
         // `with_final_columns` merges clauses such as `ADD c INT, ALTER c SET DEFAULT 1`.
@@ -288,7 +292,9 @@ impl Translator {
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, conversion::doubt(ddl)),
-            Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(with_copy(reason))),
+            Err(TranslationRefusal::Unsupported(reason)) => {
+                return Err(TranslationRefusal::Unsupported(with_copy(reason)));
+            }
             Err(other) => return Err(other),
         };
         let is_repairable = !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
@@ -310,7 +316,7 @@ impl Translator {
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
             steps.push(Step { if_unsupported: Some(reason), is_repairable, ..Step::of(query) });
-            Ok::<(), Refusal>(())
+            Ok::<(), TranslationRefusal>(())
         };
         for Doubt { reason, stops_if } in doubts {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;

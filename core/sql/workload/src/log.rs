@@ -27,7 +27,7 @@ const MAX_NAME_CHARS: usize = 64;
 pub struct LogReader {
     workload: Workload,
     format: Option<Format>,
-    sessions: BTreeMap<u64, Session>,
+    sessions: BTreeMap<u64, ConnectionState>,
     /// The connection of the current entry.
     session_id: u64,
     /// A slow log prints `use` only when the database differs from that of the previous entry, of whichever session.
@@ -43,7 +43,7 @@ enum Format {
 }
 
 #[derive(Default)]
-struct Session {
+struct ConnectionState {
     database: String,
     settings: Settings,
 }
@@ -104,7 +104,7 @@ impl LogReader {
             "Connect" | "Change user" => {
                 let rest = argument.split_once(" on ").map_or("", |it| it.1);
                 let database = database_name(rest.rsplit_once(" using ").map_or(rest, |it| it.0));
-                *self.session() = Session { database, ..Session::default() };
+                *self.session() = ConnectionState { database, ..ConnectionState::default() };
             }
             "Quit" => drop(self.sessions.remove(&self.session_id)),
             _ => {}
@@ -152,7 +152,7 @@ impl LogReader {
         self.workload.record(&database, sample, 1);
     }
 
-    fn session(&mut self) -> &mut Session {
+    fn session(&mut self) -> &mut ConnectionState {
         if self.sessions.len() > MAX_SESSIONS {
             self.sessions.pop_first();
         }

@@ -30,7 +30,7 @@ struct World {
 
 impl World {
     /// Counts the correct and the wrong writes.
-    fn explore(&self, steps: &[Step], writes: &mut [u64; 2]) {
+    fn explore(&self, steps: &[RepairStep], writes: &mut [u64; 2]) {
         let end = self.log.len() - 1;
         if self.visible < end {
             Self { visible: end, ..self.clone() }.explore(steps, writes);
@@ -55,21 +55,21 @@ impl World {
         };
         let mut next = self.clone();
         match step {
-            Step::OpenWindow => next.window = end,
-            Step::ReadUncommitted => next.seen.uncommitted = row(self.log[end]),
-            Step::ReadSource => next.seen.source = row(self.log[self.visible]),
-            Step::AwaitReplication if self.applied < self.window => return,
+            RepairStep::OpenWindow => next.window = end,
+            RepairStep::ReadUncommitted => next.seen.uncommitted = row(self.log[end]),
+            RepairStep::ReadSource => next.seen.source = row(self.log[self.visible]),
+            RepairStep::AwaitReplication if self.applied < self.window => return,
             // The second read only concerns cascades, which the model lacks.
-            Step::AwaitReplication | Step::RereadSource => {}
-            Step::Hold => next.is_held = true,
-            Step::ReadTarget => next.seen.target = row(DAMAGED),
-            Step::ReadWindow => next.seen.has_changed = end > self.window,
+            RepairStep::AwaitReplication | RepairStep::RereadSource => {}
+            RepairStep::Hold => next.is_held = true,
+            RepairStep::ReadTarget => next.seen.target = row(DAMAGED),
+            RepairStep::ReadWindow => next.seen.has_changed = end > self.window,
         }
         next.explore(rest, writes);
     }
 }
 
-fn writes(steps: &[Step]) -> [u64; 2] {
+fn writes(steps: &[RepairStep]) -> [u64; 2] {
     let mut writes = [0; 2];
     for first in [ABSENT, 1] {
         World { log: vec![first], ..World::default() }.explore(steps, &mut writes);
@@ -84,8 +84,9 @@ fn a_repair_writes_the_row_at_the_applied_position() {
 
 #[test]
 fn omitting_a_step_writes_a_wrong_row() {
-    for omitted in [Step::ReadUncommitted, Step::AwaitReplication, Step::Hold, Step::ReadWindow] {
-        let steps: Vec<Step> = STEPS.into_iter().filter(|step| *step != omitted).collect();
+    for omitted in [RepairStep::ReadUncommitted, RepairStep::AwaitReplication, RepairStep::Hold, RepairStep::ReadWindow]
+    {
+        let steps: Vec<RepairStep> = STEPS.into_iter().filter(|step| *step != omitted).collect();
         assert!(writes(&steps)[1] > 0, "{omitted:?}");
     }
 }
@@ -97,6 +98,6 @@ fn only_rows_without_a_key_may_have_copies() {
         (seen.uncommitted, seen.source, seen.target) = (rows(1, wanted), rows(1, wanted), rows(1, found));
         assert_eq!(decide(&seen, false, Unlogged::ParentDelete), action);
         assert_eq!(decide(&seen, false, Unlogged::ParentKeyUpdate), Action::Retry);
-        assert_eq!(decide(&seen, true, Unlogged::Nothing), Action::Refuse(Refusal::AmbiguousKey));
+        assert_eq!(decide(&seen, true, Unlogged::Nothing), Action::Refuse(RepairRefusal::AmbiguousKey));
     }
 }

@@ -10,7 +10,7 @@ use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, OperateCutoverRequest
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Session,
+    MigrationRun,
     cutovers::{self, CutoverNews},
     local_cluster::LocalCluster,
     progress::{Phase, Progress},
@@ -28,7 +28,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cutover may delay the end of the local cluster.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Session {
+impl MigrationRun {
     /// Returns the last line when the task is finished or stopped. An error of a replicating task does not end this:
     /// the commands that fix it need the cluster.
     pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dm_cutover_machine::{Cause, Cutover, Event, Options, Refusal, Step};
+use dm_cutover_machine::{Cause, Cutover, Event, EventRefusal, Options, Step};
 use dm_model::{Revision, TaskName};
 use serde::{Deserialize, Serialize};
 
@@ -98,12 +98,13 @@ impl Transition for AdvanceCutover {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Self { task, id, event } = self;
         let refused = |refusal| Rejection::CutoverRefuses { task: task.clone(), refusal };
-        let record = change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(Refusal::Outdated))?;
+        let record =
+            change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(EventRefusal::Outdated))?;
         // A proxy may have attached since the leader has counted them.
         if let (Event::Held { instances, .. }, Some(route)) = (&event, change.state.route(&task))
             && route.proxies.iter().any(|it| !instances.contains(&it.instance_uuid))
         {
-            return Err(refused(Refusal::Outdated));
+            return Err(refused(EventRefusal::Outdated));
         }
         // Only one direction may change the servers.
         let mut displaced = None;
@@ -111,7 +112,7 @@ impl Transition for AdvanceCutover {
             change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse))
         {
             if back.is_committed() {
-                return Err(refused(Refusal::NotCommitted));
+                return Err(refused(EventRefusal::NotCommitted));
             }
             if !back.is_settled() {
                 // Its undo waits for the dead target, which shall stay blocked if it returns.
@@ -142,12 +143,12 @@ impl Transition for ForgetCutover {
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(record) = change.state.cutover(&self.task).filter(|it| it.revision == self.revision).cloned() else {
-            return Err(Rejection::CutoverRefuses { task: self.task, refusal: Refusal::Outdated });
+            return Err(Rejection::CutoverRefuses { task: self.task, refusal: EventRefusal::Outdated });
         };
         // An operator has finished or undone it by hand, so the side is unknown.
         if record.cutover.order().is_some() {
             if change.state.route(&self.task).is_some_and(|it| !it.proxies.is_empty()) {
-                return Err(Rejection::CutoverRefuses { task: self.task, refusal: Refusal::ProxiesAttached });
+                return Err(Rejection::CutoverRefuses { task: self.task, refusal: EventRefusal::ProxiesAttached });
             }
             change.remove_route(&self.task);
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
-    record::{Session, Worker},
+    record::{Worker, WorkerSession},
     reply::{Expired, Opened},
 };
 
@@ -146,7 +146,7 @@ impl Transition for OpenSession {
             }
         }
         let id = SessionId(change.index().0);
-        let session = Session {
+        let session = WorkerSession {
             id,
             worker: self.worker.clone(),
             instance_uuid: self.instance_uuid,

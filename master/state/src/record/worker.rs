@@ -21,7 +21,8 @@ pub struct Worker {
 
 /// The lease of one worker process with the leader, renewed by heartbeats. Sessions that have ended are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
+#[serde(rename = "Session")]
+pub struct WorkerSession {
     pub id: SessionId,
     pub worker: WorkerName,
     /// Every start of the worker process has a new one. It is the token of the worker's port, so it is never displayed.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::{
     entry_metadata::ClientSeq,
-    record::{ClusterRecord, Master, Session, Source, Subtask, Task, Worker},
+    record::{ClusterRecord, Master, Source, Subtask, Task, Worker, WorkerSession},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,16 +95,16 @@ impl State {
     }
 
     /// Live sessions.
-    pub fn sessions(&self) -> impl ExactSizeIterator<Item = &Session> {
+    pub fn sessions(&self) -> impl ExactSizeIterator<Item = &WorkerSession> {
         self.sessions.values()
     }
 
     /// A live session.
-    pub fn session(&self, id: SessionId) -> Option<&Session> {
+    pub fn session(&self, id: SessionId) -> Option<&WorkerSession> {
         self.sessions.get(&id)
     }
 
-    pub fn session_of(&self, worker: &WorkerName) -> Option<&Session> {
+    pub fn session_of(&self, worker: &WorkerName) -> Option<&WorkerSession> {
         self.sessions.get(&self.workers.get(worker)?.session?)
     }
 

@@ -1,7 +1,7 @@
 //! The rules that keep the cutovers of a task and of its reverse task apart.
 
 use dm_cutover_machine::{
-    Cause, CommitPoint, Event, Options, Refusal, Step,
+    Cause, CommitPoint, Event, EventRefusal, Options, Step,
     checklist::{Checklist, Item, Topic},
     plan::Plan,
 };
@@ -112,7 +112,10 @@ fn only_one_direction_changes_the_servers() {
     assert_eq!(world.in_force(), [true, false]);
     world.finish(2);
     assert_eq!(world.in_force(), [false, true]);
-    assert_eq!(world.refused(fall_back), Rejection::CutoverRefuses { task: task(1), refusal: Refusal::NotCommitted });
+    assert_eq!(
+        world.refused(fall_back),
+        Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::NotCommitted }
+    );
 
     // The superseded cutover does not come into force again.
     let revision = world.state.cutover(&task(2)).unwrap().revision;
@@ -141,7 +144,7 @@ fn an_event_of_an_earlier_attempt_is_refused() {
     let abort = world.advance(1, Event::Undo(Cause::Cancelled));
     world.ok(abort.clone());
     world.ok(begin(1));
-    assert_eq!(world.refused(abort), Rejection::CutoverRefuses { task: task(1), refusal: Refusal::Outdated });
+    assert_eq!(world.refused(abort), Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::Outdated });
 }
 
 #[test]
@@ -165,7 +168,7 @@ fn the_side_changes_at_the_commit_point_and_outlives_the_task_its_cutover_and_it
     assert_eq!(world.directive(), (Side::Source, Order::Wait));
     assert_eq!(
         world.refused(world.forget(1)),
-        Rejection::CutoverRefuses { task: task(1), refusal: Refusal::ProxiesAttached }
+        Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::ProxiesAttached }
     );
     world.run_until(1, Some(Step::Open));
     assert_eq!(world.directive(), (Side::Target, Order::Wait));

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::handshake::{CapabilityFlags, Proof, Response, Secret};
+use crate::handshake::{CapabilityFlags, HandshakeResponse, Proof, Secret};
 
 /// Limit of each list that logins add to. The oldest entry is dropped; open sessions keep their secrets.
 const MAX_ENTRIES: usize = 4096;
@@ -47,13 +47,13 @@ impl Keyring {
     }
 
     /// Records that an authenticated client failed a full authentication which only the proxy wanted.
-    pub fn decline(&mut self, login: &Response) {
+    pub fn decline(&mut self, login: &HandshakeResponse) {
         remember(&mut self.declined, (login.user.clone(), login.capabilities));
     }
 
     /// Whether such a client has [declined](Self::decline). Asking it again would lock it out. A client with TLS can
     /// always send its password, so its failure was an accident.
-    pub fn has_declined(&self, login: &Response) -> bool {
+    pub fn has_declined(&self, login: &HandshakeResponse) -> bool {
         !login.capabilities.contains(CapabilityFlags::CLIENT_SSL)
             && self.declined.contains(&(login.user.clone(), login.capabilities))
     }

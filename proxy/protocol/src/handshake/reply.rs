@@ -15,11 +15,11 @@ const MAX_MESSAGE_CHARS: usize = 512;
 
 /// A server's packet after the handshake response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
+pub enum AuthReply {
     Accepted {
         status: u16,
     },
-    Refused(Refusal),
+    Refused(ErrorPacket),
     /// `Protocol::AuthSwitchRequest`.
     Switch {
         plugin: Plugin,
@@ -33,7 +33,7 @@ pub enum Reply {
 
 /// An error packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ErrorPacket {
     pub code: u16,
     /// Absent in an error that replaces the greeting.
     pub state: Option<[u8; 5]>,
@@ -41,7 +41,7 @@ pub struct Refusal {
     pub message: String,
 }
 
-impl Reply {
+impl AuthReply {
     /// Decodes a packet that arrived while `current` was the plugin.
     pub fn decode(packet: &[u8], current: &Plugin) -> Option<Self> {
         let mut fields = Fields(packet);
@@ -50,7 +50,7 @@ impl Reply {
                 let (_affected_rows, _insert_id) = (fields.lenenc_int()?, fields.lenenc_int()?);
                 Self::Accepted { status: fields.u16()? }
             }
-            0xff => Self::Refused(Refusal::decode(packet)?),
+            0xff => Self::Refused(ErrorPacket::decode(packet)?),
             0xfe => {
                 let plugin = Plugin::decode(fields.string());
                 Self::Switch { nonce: fields.bytes(plugin.nonce_len())?.to_vec(), plugin }
@@ -62,7 +62,7 @@ impl Reply {
     }
 }
 
-impl Refusal {
+impl ErrorPacket {
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[0xff])?);
         let code = fields.u16()?;

@@ -14,7 +14,7 @@ const REQUIRED: Flags = Flags::CLIENT_PROTOCOL_41.union(Flags::CLIENT_SECURE_CON
 
 /// Who logs in, and with which options.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Response {
+pub struct HandshakeResponse {
     pub capabilities: Flags,
     pub collation: u16,
     pub user: Vec<u8>,
@@ -25,7 +25,7 @@ pub struct Response {
     attributes: Vec<u8>,
 }
 
-impl Response {
+impl HandshakeResponse {
     /// Whether a client's first packet asks for TLS.
     pub fn is_tls_request(packet: &[u8]) -> bool {
         let has_flag = Fields(packet).u32().is_some_and(|bits| bits & Flags::CLIENT_SSL.bits() != 0);

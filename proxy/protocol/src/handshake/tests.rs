@@ -18,8 +18,8 @@ fn proof(plugin: Plugin, password: &str) -> Proof {
     Proof { plugin, nonce: vec![7; 20], answer }
 }
 
-fn response() -> Response {
-    let mut response = Response::placeholder(&greeting());
+fn response() -> HandshakeResponse {
+    let mut response = HandshakeResponse::placeholder(&greeting());
     response.capabilities = Flags::all();
     response.database = b"shop".to_vec();
     response.proof = proof(Plugin::Native, "secret");
@@ -28,7 +28,7 @@ fn response() -> Response {
 
 #[test]
 fn client_cannot_claim_what_was_not_offered() {
-    let negotiated = Response::decode(&response().encode(), &greeting()).unwrap().capabilities;
+    let negotiated = HandshakeResponse::decode(&response().encode(), &greeting()).unwrap().capabilities;
     let unsupported = Flags::CLIENT_COMPRESS | Flags::CLIENT_SESSION_TRACK | Flags::CLIENT_QUERY_ATTRIBUTES;
     assert!(!negotiated.intersects(unsupported));
     let old = Greeting { capabilities: negotiated - Flags::CLIENT_DEPRECATE_EOF - Flags::CLIENT_SSL, ..greeting() };
@@ -92,14 +92,14 @@ proptest! {
             session.repeat(&read, &Secret::FirstHash(vec![1; 20]));
             prop_assert_eq!(Greeting::decode(&read.encode()), Some(read));
         }
-        if let Some(read) = Response::decode(&packet, &greeting) {
-            let sent = Response::decode(&read.encode(), &greeting).unwrap();
+        if let Some(read) = HandshakeResponse::decode(&packet, &greeting) {
+            let sent = HandshakeResponse::decode(&read.encode(), &greeting).unwrap();
             prop_assert_eq!((sent.user, sent.database, sent.proof), (read.user, read.database, read.proof));
         }
         if let Some(read) = session.decode_change_user(&packet) {
             prop_assert_eq!(session.decode_change_user(&read.encode_change_user()), Some(read));
         }
-        if let Some(Reply::Refused(refusal)) = Reply::decode(&packet, &Plugin::CachingSha2) {
+        if let Some(AuthReply::Refused(refusal)) = AuthReply::decode(&packet, &Plugin::CachingSha2) {
             prop_assert!(!refusal.message.contains(char::is_control));
         }
     }

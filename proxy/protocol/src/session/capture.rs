@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{IdleTransactions, Phase, Session};
+use super::{IdleTransactions, Phase, SessionTracker};
 use crate::link::Client;
 use crate::packet::code;
 use crate::request::HEAD_BYTES;
@@ -17,7 +17,7 @@ const MAX_UNPROBED: usize = 64;
 /// Charsets in which the second byte of a character may be ASCII.
 const AMBIGUOUS_CHARSETS: [&str; 5] = ["'big5'", "'cp932'", "'gb18030'", "'gbk'", "'sjis'"];
 
-impl Session {
+impl SessionTracker {
     /// Reads the whole state of the session from its server. Without a command since the last capture, it sends nothing.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::{Phase, Session, Transaction};
+use super::{Phase, SessionTracker, Transaction};
 use crate::diagnostics::Diagnostics;
 use crate::link::MAX_EXCHANGE_BYTES;
 use crate::packet::{self, Fields, code};
@@ -72,7 +72,7 @@ impl Command {
     }
 }
 
-impl Session {
+impl SessionTracker {
     pub(super) fn examine(
         &mut self,
         head: Vec<u8>,

@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, Response, Secret};
+use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, HandshakeResponse, Secret};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -139,14 +139,14 @@ impl Authenticator {
         mut socket: TcpStream,
         mut offer: Greeting,
         on_response: impl FnOnce(),
-    ) -> Result<(Stream, Response)> {
+    ) -> Result<(Stream, HandshakeResponse)> {
         let peer = Peer::Client;
         let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
         let certificate = self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
         offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
         let first = Packets { stream: &mut socket, peer, sequence: 0 }.ask(&offer.encode()).await?;
         on_response();
-        let mut stream = match certificate.filter(|_| Response::is_tls_request(&first)) {
+        let mut stream = match certificate.filter(|_| HandshakeResponse::is_tls_request(&first)) {
             Some(config) => {
                 let stream = Box::pin(TlsAcceptor::from(config).accept(socket)).await;
                 Stream::Tls(Box::new(stream.map_err(|cause| Error::Tls(peer, cause))?.into()))
@@ -155,13 +155,13 @@ impl Authenticator {
         };
         let mut client = Packets { stream: &mut stream, peer, sequence: 2 };
         let packet = if client.stream.is_tls() { client.read().await? } else { first };
-        let mut login = client.report(Response::decode(&packet, &offer).ok_or(Error::Protocol(peer))).await?;
+        let mut login = client.report(HandshakeResponse::decode(&packet, &offer).ok_or(Error::Protocol(peer))).await?;
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, stream.is_tls());
         Ok((stream, login))
     }
 }
 
-async fn repeat(original: &Response, secret: &Secret, server: &Server) -> Result<Connection> {
+async fn repeat(original: &HandshakeResponse, secret: &Secret, server: &Server) -> Result<Connection> {
     let greeted = Greeted::open(server).await?;
     let lacking = greeted.greeting.lacks(original.capabilities);
     let tls =

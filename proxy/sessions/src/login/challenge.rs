@@ -1,6 +1,6 @@
 //! The exchange with a server from the handshake response to its OK or error.
 
-use dm_proxy_protocol::handshake::{KEY_REQUEST, MORE_DATA, Plugin, Proof, Reply, Secret, xor};
+use dm_proxy_protocol::handshake::{AuthReply, KEY_REQUEST, MORE_DATA, Plugin, Proof, Secret, xor};
 
 use crate::login::{Error, Peer, Result, Stream, keys, packets::Packets};
 
@@ -30,17 +30,17 @@ impl<'a> Challenge<'a> {
     }
 
     /// The server's next reply, and its packet.
-    pub(crate) async fn next(&mut self) -> Result<(Reply, Vec<u8>)> {
+    pub(crate) async fn next(&mut self) -> Result<(AuthReply, Vec<u8>)> {
         self.turn = Turn::Nobody;
         self.n_replies += 1;
         let packet = self.packets.read().await?;
-        let reply = Reply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
+        let reply = AuthReply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
         let reply = reply.ok_or(Error::Protocol(Peer::Server))?;
         self.turn = match &reply {
-            Reply::Accepted { .. } | Reply::Refused(_) => Turn::Nobody,
-            Reply::FastAuth => Turn::Server,
-            Reply::FullAuth | Reply::Data => Turn::Proxy,
-            Reply::Switch { plugin, nonce } => {
+            AuthReply::Accepted { .. } | AuthReply::Refused(_) => Turn::Nobody,
+            AuthReply::FastAuth => Turn::Server,
+            AuthReply::FullAuth | AuthReply::Data => Turn::Proxy,
+            AuthReply::Switch { plugin, nonce } => {
                 (self.plugin, self.nonce) = (plugin.clone(), nonce.clone());
                 Turn::Proxy
             }
@@ -55,7 +55,7 @@ impl<'a> Challenge<'a> {
         Ok(())
     }
 
-    /// Answers [`Reply::FullAuth`], within TLS or with the server's RSA key.
+    /// Answers [`AuthReply::FullAuth`], within TLS or with the server's RSA key.
     pub(crate) async fn send_password(&mut self, secret: &Secret) -> Result<()> {
         let Secret::Password(password) = secret else { return Err(Error::PasswordUnknown) };
         let terminated = [&password[..], &[0]].concat();
@@ -73,14 +73,14 @@ impl<'a> Challenge<'a> {
     pub(crate) async fn pass(&mut self, secret: &Secret) -> Result<u16> {
         loop {
             match self.next().await?.0 {
-                Reply::Accepted { status } => return Ok(status),
-                Reply::Refused(refusal) => return Err(Error::Refused(refusal)),
-                Reply::Switch { plugin, nonce } => {
+                AuthReply::Accepted { status } => return Ok(status),
+                AuthReply::Refused(refusal) => return Err(Error::Refused(refusal)),
+                AuthReply::Switch { plugin, nonce } => {
                     self.send(&secret.answer(&plugin, &nonce).ok_or_else(|| Error::cannot_answer(&plugin))?).await?;
                 }
-                Reply::FastAuth => {}
-                Reply::FullAuth => self.send_password(secret).await?,
-                Reply::Data => return Err(Error::Protocol(Peer::Server)),
+                AuthReply::FastAuth => {}
+                AuthReply::FullAuth => self.send_password(secret).await?,
+                AuthReply::Data => return Err(Error::Protocol(Peer::Server)),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Plugin, Refusal};
+use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Plugin};
 
 const ER_HANDSHAKE_ERROR: u16 = 1043;
 /// `ER_ACCOUNT_HAS_BEEN_LOCKED` of MySQL and TiDB, and of MariaDB.
@@ -26,7 +26,7 @@ pub enum Error {
     #[error("the {0} sent an invalid packet during the login")]
     Protocol(Peer),
     #[error("the server refused the login: {} (error {})", .0.message, .0.code)]
-    Refused(Refusal),
+    Refused(ErrorPacket),
     #[error("the server does not offer TLS, which this login requires; enable TLS on the server")]
     NoTls,
     #[error(
@@ -65,11 +65,11 @@ impl Error {
         Self::Key(cause.to_string())
     }
 
-    pub(crate) fn to_refusal(&self) -> Refusal {
+    pub(crate) fn to_refusal(&self) -> ErrorPacket {
         if let Self::Refused(refusal) = self {
             return refusal.clone();
         }
-        Refusal { code: ER_HANDSHAKE_ERROR, state: Some(*b"08S01"), message: format!("dm-proxy: {self}") }
+        ErrorPacket { code: ER_HANDSHAKE_ERROR, state: Some(*b"08S01"), message: format!("dm-proxy: {self}") }
     }
 }
 

@@ -1,11 +1,11 @@
 //! Who a session belongs to. `Debug` prints no secret.
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Response, Secret};
+use dm_proxy_protocol::handshake::{CapabilityFlags, HandshakeResponse, Secret};
 
 /// A login that a server has accepted.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    pub(crate) login: Response,
+    pub(crate) login: HandshakeResponse,
     pub(crate) secret: Option<Secret>,
 }
 

@@ -2,7 +2,7 @@
 //! The proxy takes part only in `caching_sha2_password`, whose full authentication gives it the password.
 
 use dm_proxy_protocol::handshake::{
-    FAST_AUTH, FULL_AUTH, KEY_REQUEST, MORE_DATA, Plugin, Proof, Reply, Response, Secret, xor,
+    AuthReply, FAST_AUTH, FULL_AUTH, HandshakeResponse, KEY_REQUEST, MORE_DATA, Plugin, Proof, Secret, xor,
 };
 
 use crate::login::{Error, Identity, Peer, Result, challenge::Challenge, keys::Keys, packets::Packets};
@@ -15,7 +15,7 @@ pub(crate) struct Relay<'a> {
     pub(crate) client: Packets<'a>,
     pub(crate) server: Challenge<'a>,
     /// Already sent to the server.
-    pub(crate) login: Response,
+    pub(crate) login: HandshakeResponse,
 }
 
 /// A client's answer in a full authentication.
@@ -41,15 +41,15 @@ impl Relay<'_> {
         loop {
             let (reply, packet) = self.server.next().await?;
             match reply {
-                Reply::Refused(refusal) => return Err(Error::Refused(refusal)),
-                Reply::Switch { plugin, nonce } => {
+                AuthReply::Refused(refusal) => return Err(Error::Refused(refusal)),
+                AuthReply::Switch { plugin, nonce } => {
                     (revealed, awaits_path) = (None, false);
                     self.login.proof = Proof { plugin, nonce, answer: Vec::new() };
                     self.forward(&packet).await?;
                 }
-                Reply::Data => self.forward(&packet).await?,
-                Reply::FastAuth => awaits_path = true,
-                Reply::FullAuth => match self.known() {
+                AuthReply::Data => self.forward(&packet).await?,
+                AuthReply::FastAuth => awaits_path = true,
+                AuthReply::FullAuth => match self.known() {
                     Some(secret) => {
                         awaits_path = true;
                         self.server.send_password(&secret).await?;
@@ -59,7 +59,7 @@ impl Relay<'_> {
                         Password::Encrypted(packet) => self.server.send(&packet).await?,
                     },
                 },
-                Reply::Accepted { status } => {
+                AuthReply::Accepted { status } => {
                     if awaits_path {
                         revealed = self.choose_path().await?;
                     }

@@ -1,6 +1,6 @@
 //! A connection to a server, from its greeting to the handshake response.
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, Refusal, Response};
+use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Greeting, HandshakeResponse};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 
@@ -43,7 +43,7 @@ impl<'a> Greeted<'a> {
         let mut socket = limited(Peer::Server, TcpStream::connect(&server.address)).await.map_err(failed)?;
         stream::configure(&socket).map_err(failed)?;
         let packet = Packets { stream: &mut socket, peer: Peer::Server, sequence: 0 }.read().await?;
-        let refused = || Refusal::decode(&packet).map_or(Error::Protocol(Peer::Server), Error::Refused);
+        let refused = || ErrorPacket::decode(&packet).map_or(Error::Protocol(Peer::Server), Error::Refused);
         Ok(Self { server, socket, greeting: Greeting::decode(&packet).ok_or_else(refused)? })
     }
 
@@ -61,7 +61,7 @@ impl<'a> Greeted<'a> {
     }
 
     /// Sends `login`. The caller authenticates the connection.
-    pub(crate) async fn respond(mut self, login: &Response, tls: Option<&ClientConfig>) -> Result<Connection> {
+    pub(crate) async fn respond(mut self, login: &HandshakeResponse, tls: Option<&ClientConfig>) -> Result<Connection> {
         let mut login = login.clone();
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, tls.is_some());
         let peer = Peer::Server;
@@ -80,7 +80,7 @@ impl<'a> Greeted<'a> {
 
     /// Fails with `error`, after completing the handshake: see [`Challenge::finish`].
     pub(crate) async fn abandon<T>(self, error: Error) -> Result<T> {
-        let login = Response::placeholder(&self.greeting);
+        let login = HandshakeResponse::placeholder(&self.greeting);
         let tls = self.tls_for(login.capabilities).unwrap_or_default();
         if let Ok(mut connection) = self.respond(&login, tls).await {
             Challenge::new(&mut connection.stream, &login.proof).finish().await;

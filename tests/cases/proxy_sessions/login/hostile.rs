@@ -1,7 +1,9 @@
 //! Clients and servers that leave, stay silent, or send nonsense during a login.
 
 use anyhow::Result;
-use dm_proxy_protocol::handshake::{CapabilityFlags, FAST_AUTH, FULL_AUTH, Greeting, Plugin, Response, Secret};
+use dm_proxy_protocol::handshake::{
+    CapabilityFlags, FAST_AUTH, FULL_AUTH, Greeting, HandshakeResponse, Plugin, Secret,
+};
 use dm_proxy_sessions::login::{Error, Identity, ServerTls};
 use dm_tests::server::{Server, Version};
 use tokio::{
@@ -23,11 +25,14 @@ async fn read(socket: &mut TcpStream) -> Result<Vec<u8>> {
 }
 
 /// A client that has read the greeting, its valid response, and the proxy's result.
-async fn greeted(front: &Front, user: &str) -> Result<(TcpStream, Response, JoinHandle<Result<Identity, Error>>)> {
+async fn greeted(
+    front: &Front,
+    user: &str,
+) -> Result<(TcpStream, HandshakeResponse, JoinHandle<Result<Identity, Error>>)> {
     let (port, login) = front.listen(None).await?;
     let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
     let greeting = Greeting::decode(&read(&mut socket).await?).unwrap();
-    let mut response = Response::placeholder(&greeting).repeat(&greeting, &Secret::Password("secret".into()));
+    let mut response = HandshakeResponse::placeholder(&greeting).repeat(&greeting, &Secret::Password("secret".into()));
     response.user = user.into();
     Ok((socket, response, login))
 }
@@ -57,7 +62,7 @@ async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
     let n_denied = server.number(sql).await?;
     let (_silent, _, timed_out) = greeted(&front, "app").await?;
 
-    let clients: [fn(Response) -> Vec<u8>; 8] = [
+    let clients: [fn(HandshakeResponse) -> Vec<u8>; 8] = [
         |_| Vec::new(),
         |_| b"GET / HTTP/1.0\r\n\r\n".to_vec(),
         |_| b"PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n".to_vec(),

@@ -1,11 +1,11 @@
-//! A client that sends raw commands through a `Session`, so that a test decides when the session moves.
+//! A client that sends raw commands through a `SessionTracker`, so that a test decides when the session moves.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Pin, Programs, Session, Standby, Step};
+use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Pin, Programs, SessionTracker, Standby, Step};
 use futures::FutureExt;
 
 pub(super) const DEPRECATE_EOF: u32 = 1 << 24;
@@ -54,7 +54,7 @@ impl Socket {
 }
 
 pub(super) struct Client {
-    pub(super) session: Session,
+    pub(super) session: SessionTracker,
     pub(super) dialects: [Dialect; 2],
     sockets: [Socket; 2],
     standby: Standby,
@@ -66,7 +66,7 @@ impl Client {
         let (active, from) = Socket::log_in(ports[0], user, capabilities)?;
         let (other, to) = Socket::log_in(ports[1], user, capabilities)?;
         Ok(Self {
-            session: Session::new(capabilities, from, None),
+            session: SessionTracker::new(capabilities, from, None),
             dialects: [from, to],
             sockets: [active, other],
             standby: Standby::new(to),

@@ -27,12 +27,12 @@ pub enum Outcome {
         reply: Reply,
     },
     /// Certainly not appended.
-    Refused(Refusal),
+    Refused(ProposalRefusal),
     Unknown,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ProposalRefusal {
     NotLeader { leader: Option<u64> },
     Transferring,
     NoQuorum,
@@ -67,9 +67,9 @@ impl Service {
                 None => Outcome::Unknown,
             },
             Ok(Some(Err(ClientWriteError::ForwardToLeader(forward)))) => Outcome::Refused(match forward.reason {
-                ForwardReason::NotLeader => Refusal::NotLeader { leader: forward.leader_id },
-                ForwardReason::LeadershipTransfer => Refusal::Transferring,
-                ForwardReason::LeaseExpired => Refusal::NoQuorum,
+                ForwardReason::NotLeader => ProposalRefusal::NotLeader { leader: forward.leader_id },
+                ForwardReason::LeadershipTransfer => ProposalRefusal::Transferring,
+                ForwardReason::LeaseExpired => ProposalRefusal::NoQuorum,
             }),
             Ok(Some(Err(_))) | Ok(None) | Err(_) => Outcome::Unknown,
         }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use crate::{
     decoder::{Encoding, Format},
-    error::Problem,
+    error::FileDefect,
     metadata::Position,
     segment::Segment,
 };
@@ -102,7 +102,7 @@ impl Contents {
     ///
     /// # Errors
     /// Both define the same table.
-    pub fn merge(&mut self, other: Self) -> Result<(), Problem> {
+    pub fn merge(&mut self, other: Self) -> Result<(), FileDefect> {
         self.databases.extend(other.databases);
         self.sequences.extend(other.sequences);
         self.with_empty_files.extend(other.with_empty_files);
@@ -113,8 +113,8 @@ impl Contents {
         other.tables.into_iter().try_for_each(|(name, definition)| self.add_table(name, definition))
     }
 
-    pub(crate) fn add_table(&mut self, name: TableName, definition: Arc<Definition>) -> Result<(), Problem> {
-        self.tables.insert(name.clone(), definition).map_or(Ok(()), |_| Err(Problem::DuplicateTable(name)))
+    pub(crate) fn add_table(&mut self, name: TableName, definition: Arc<Definition>) -> Result<(), FileDefect> {
+        self.tables.insert(name.clone(), definition).map_or(Ok(()), |_| Err(FileDefect::DuplicateTable(name)))
     }
 
     pub(crate) fn add_position(&mut self, position: Position) {

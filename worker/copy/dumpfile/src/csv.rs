@@ -3,13 +3,13 @@
 use std::io::Read;
 
 use crate::{
-    error::Problem,
+    error::FileDefect,
     input::Input,
     row::{Backslash, Literal, Row, read_number, read_string},
 };
 
 /// Reads one line. Its terminator is required, because a truncated number would look valid.
-pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<(), Problem> {
+pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<(), FileDefect> {
     input.begin_row();
     row.clear();
     loop {

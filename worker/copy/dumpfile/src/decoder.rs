@@ -13,7 +13,7 @@ use jiff::{civil::DateTime, tz::TimeZone};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    error::Problem,
+    error::FileDefect,
     row::{Backslash, Literal, Row, is_in_number},
 };
 
@@ -53,12 +53,12 @@ impl Format {
 }
 
 /// Resolves a column list, which may omit only generated columns. An empty list means all columns.
-pub(crate) fn column_runs(table: &Table, names: &[String]) -> Result<Vec<Range<usize>>, Problem> {
+pub(crate) fn column_runs(table: &Table, names: &[String]) -> Result<Vec<Range<usize>>, FileDefect> {
     let mut is_listed = vec![names.is_empty(); table.columns.len()];
     let mut runs = Vec::from_iter(names.is_empty().then_some(0..table.columns.len()));
     for name in names {
         let found = table.column(name).filter(|(idx, _)| !is_listed[*idx]);
-        let (idx, _) = found.ok_or(Problem::Expected("a list of the table's column names"))?;
+        let (idx, _) = found.ok_or(FileDefect::Expected("a list of the table's column names"))?;
         is_listed[idx] = true;
         match runs.last_mut().filter(|run| run.end == idx) {
             Some(run) => run.end += 1,
@@ -67,7 +67,7 @@ pub(crate) fn column_runs(table: &Table, names: &[String]) -> Result<Vec<Range<u
     }
     let missing =
         table.columns.iter().zip(is_listed).find(|(column, is_listed)| !is_listed && column.generated.is_none());
-    missing.map_or(Ok(runs), |(column, _)| Err(Problem::MissingColumn(column.name.clone())))
+    missing.map_or(Ok(runs), |(column, _)| Err(FileDefect::MissingColumn(column.name.clone())))
 }
 
 /// Converts the rows of one table in one [`Format`].
@@ -112,9 +112,9 @@ impl Decoder {
     }
 
     /// Converts the row in place.
-    pub(crate) fn decode(&self, row: &mut Row) -> Result<(), Problem> {
+    pub(crate) fn decode(&self, row: &mut Row) -> Result<(), FileDefect> {
         if row.values.len() != self.columns.len() {
-            return Err(Problem::ValueCount { n_values: row.values.len(), n_columns: self.columns.len() });
+            return Err(FileDefect::ValueCount { n_values: row.values.len(), n_columns: self.columns.len() });
         }
         for (column, (literal, range)) in self.columns.iter().zip(&mut row.values) {
             if let Some(converted) = column.convert(*literal, &row.bytes[range.clone()])? {
@@ -158,8 +158,8 @@ impl Kind {
 
 impl ColumnDecoder {
     /// Returns `None` if the value already has the right form.
-    fn convert(&self, literal: Literal, bytes: &[u8]) -> Result<Option<Vec<u8>>, Problem> {
-        let invalid = || Problem::Value(self.name.clone());
+    fn convert(&self, literal: Literal, bytes: &[u8]) -> Result<Option<Vec<u8>>, FileDefect> {
+        let invalid = || FileDefect::Value(self.name.clone());
         let keep_if = |is_valid: bool| if is_valid { Ok(None) } else { Err(invalid()) };
         let digits = |number: Option<u64>| number.map(|it| Some(it.to_string().into_bytes())).ok_or_else(invalid);
         match (&self.kind, literal) {
@@ -172,7 +172,7 @@ impl ColumnDecoder {
             (Kind::Binary, _) => Ok(None),
             (Kind::Formatted, _) => keep_if(is_formatted(bytes)),
             (Kind::LocalTimestamp(_), _) if bytes.starts_with(b"0000-00-00") => keep_if(is_formatted(bytes)),
-            (Kind::LocalTimestamp(None), _) => Err(Problem::TimeZone(self.name.clone())),
+            (Kind::LocalTimestamp(None), _) => Err(FileDefect::TimeZone(self.name.clone())),
             (Kind::LocalTimestamp(Some(zone)), _) => to_utc(bytes, zone).map(Some).ok_or_else(invalid),
             (Kind::OtherText, _) if self.file_charset(literal).is_none() => Ok(Some([&[RAW_MARK], bytes].concat())),
             (Kind::Utf8Text | Kind::OtherText, _) => Ok(match self.text(literal, bytes)? {
@@ -201,9 +201,9 @@ impl ColumnDecoder {
         }
     }
 
-    fn text<'a>(&self, literal: Literal, bytes: &'a [u8]) -> Result<Cow<'a, str>, Problem> {
+    fn text<'a>(&self, literal: Literal, bytes: &'a [u8]) -> Result<Cow<'a, str>, FileDefect> {
         let charset = self.file_charset(literal).unwrap_or(self.charset);
-        charset.decode(bytes).ok_or_else(|| Problem::Encoding(self.name.clone()))
+        charset.decode(bytes).ok_or_else(|| FileDefect::Encoding(self.name.clone()))
     }
 }
 

@@ -64,12 +64,12 @@ pub struct Error {
     pub file: String,
     /// In bytes, after decompression.
     pub offset: u64,
-    pub problem: Problem,
+    pub problem: FileDefect,
 }
 
 /// Why a file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-pub enum Problem {
+pub enum FileDefect {
     #[error("cannot decompress it: {0}")]
     Read(#[from] io::Error),
     #[error("the file is truncated: {0} is missing")]
@@ -114,7 +114,7 @@ pub enum Problem {
     NewerFormat { found: u64, known: u64 },
 }
 
-impl Problem {
+impl FileDefect {
     /// Adds where it was found.
     pub fn at(self, file: &str, offset: u64) -> Error {
         Error { file: file.to_owned(), offset, problem: self }
@@ -124,23 +124,23 @@ impl Problem {
 impl Coded for Error {
     fn code(&self) -> Code {
         match self.problem {
-            Problem::Read(_)
-            | Problem::Truncated(_)
-            | Problem::Expected(_)
-            | Problem::TooLong(_)
-            | Problem::Definition(_)
-            | Problem::Value(_) => DAMAGED,
-            Problem::Unsupported(_)
-            | Problem::NoDatabase
-            | Problem::ExternalEngine(_)
-            | Problem::NoDefinition
-            | Problem::DuplicateTable(_)
-            | Problem::DuplicateFile => UNSUPPORTED,
-            Problem::Encoding(_) | Problem::StatementEncoding | Problem::Charset(_) => CHARSET,
-            Problem::TimeZone(_) => TIME_ZONE,
-            Problem::MissingColumn(_) | Problem::ValueCount { .. } => COLUMNS,
-            Problem::Changed => CHANGED,
-            Problem::NewerFormat { .. } => NEWER,
+            FileDefect::Read(_)
+            | FileDefect::Truncated(_)
+            | FileDefect::Expected(_)
+            | FileDefect::TooLong(_)
+            | FileDefect::Definition(_)
+            | FileDefect::Value(_) => DAMAGED,
+            FileDefect::Unsupported(_)
+            | FileDefect::NoDatabase
+            | FileDefect::ExternalEngine(_)
+            | FileDefect::NoDefinition
+            | FileDefect::DuplicateTable(_)
+            | FileDefect::DuplicateFile => UNSUPPORTED,
+            FileDefect::Encoding(_) | FileDefect::StatementEncoding | FileDefect::Charset(_) => CHARSET,
+            FileDefect::TimeZone(_) => TIME_ZONE,
+            FileDefect::MissingColumn(_) | FileDefect::ValueCount { .. } => COLUMNS,
+            FileDefect::Changed => CHANGED,
+            FileDefect::NewerFormat { .. } => NEWER,
         }
     }
 }

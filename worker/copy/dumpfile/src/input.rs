@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use crate::{error::Problem, limits::Limits};
+use crate::{error::FileDefect, limits::Limits};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -53,8 +53,8 @@ impl<R: Read> Input<R> {
     }
 
     /// The offset to report: the exact byte for a syntax error, otherwise the start of the row or statement.
-    pub(crate) fn offset_of(&self, problem: &Problem) -> u64 {
-        let is_exact = matches!(problem, Problem::Read(_) | Problem::Truncated(_) | Problem::Expected(_));
+    pub(crate) fn offset_of(&self, problem: &FileDefect) -> u64 {
+        let is_exact = matches!(problem, FileDefect::Read(_) | FileDefect::Truncated(_) | FileDefect::Expected(_));
         if is_exact { self.offset() } else { self.item_offset }
     }
 
@@ -67,16 +67,16 @@ impl<R: Read> Input<R> {
 
     /// At least the next `n_bytes`, unless the file ends before.
     #[inline]
-    pub(crate) fn ahead(&mut self, n_bytes: usize) -> Result<&[u8], Problem> {
+    pub(crate) fn ahead(&mut self, n_bytes: usize) -> Result<&[u8], FileDefect> {
         if self.end - self.next < n_bytes {
             self.refill(n_bytes)?;
         }
         Ok(&self.buffer[self.next..self.end])
     }
 
-    fn refill(&mut self, n_bytes: usize) -> Result<(), Problem> {
+    fn refill(&mut self, n_bytes: usize) -> Result<(), FileDefect> {
         if self.offset() - self.item_offset > self.max_item_bytes {
-            return Err(Problem::TooLong(self.max_item_bytes));
+            return Err(FileDefect::TooLong(self.max_item_bytes));
         }
         self.hasher.update(&self.buffer[self.hashed..self.next]);
         self.buffer.copy_within(self.next..self.end, 0);
@@ -91,42 +91,42 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
-    pub(crate) fn peek(&mut self) -> Result<Option<u8>, Problem> {
+    pub(crate) fn peek(&mut self) -> Result<Option<u8>, FileDefect> {
         Ok(self.ahead(1)?.first().copied())
     }
 
     /// Consumes one byte. `missing` describes it if the file has ended.
-    pub(crate) fn byte(&mut self, missing: &'static str) -> Result<u8, Problem> {
-        let Some(byte) = self.peek()? else { return Err(Problem::Truncated(missing)) };
+    pub(crate) fn byte(&mut self, missing: &'static str) -> Result<u8, FileDefect> {
+        let Some(byte) = self.peek()? else { return Err(FileDefect::Truncated(missing)) };
         self.next += 1;
         Ok(byte)
     }
 
     /// Consumes `text` if it comes next, ignoring ASCII case.
     #[inline]
-    pub(crate) fn accept(&mut self, text: &[u8]) -> Result<bool, Problem> {
+    pub(crate) fn accept(&mut self, text: &[u8]) -> Result<bool, FileDefect> {
         let is_next = self.ahead(text.len())?.get(..text.len()).is_some_and(|next| next.eq_ignore_ascii_case(text));
         self.next += if is_next { text.len() } else { 0 };
         Ok(is_next)
     }
 
     /// Like [`accept`](Self::accept), after optional white space.
-    pub(crate) fn token(&mut self, text: &[u8]) -> Result<bool, Problem> {
+    pub(crate) fn token(&mut self, text: &[u8]) -> Result<bool, FileDefect> {
         self.skip_space()?;
         self.accept(text)
     }
 
     /// Like [`token`](Self::token), but `text` is required.
-    pub(crate) fn require(&mut self, text: &[u8], description: &'static str) -> Result<(), Problem> {
+    pub(crate) fn require(&mut self, text: &[u8], description: &'static str) -> Result<(), FileDefect> {
         if self.token(text)? { Ok(()) } else { self.unexpected(description) }
     }
 
     /// Fails because something else than `expected` comes next.
-    pub(crate) fn unexpected<T>(&mut self, expected: &'static str) -> Result<T, Problem> {
-        Err(if self.peek()?.is_some() { Problem::Expected(expected) } else { Problem::Truncated(expected) })
+    pub(crate) fn unexpected<T>(&mut self, expected: &'static str) -> Result<T, FileDefect> {
+        Err(if self.peek()?.is_some() { FileDefect::Expected(expected) } else { FileDefect::Truncated(expected) })
     }
 
-    pub(crate) fn skip_space(&mut self) -> Result<(), Problem> {
+    pub(crate) fn skip_space(&mut self) -> Result<(), FileDefect> {
         while self.peek()?.is_some_and(|byte| byte.is_ascii_whitespace()) {
             self.next += 1;
         }
@@ -134,7 +134,7 @@ impl<R: Read> Input<R> {
     }
 
     /// Moves bytes to `out` while they match.
-    pub(crate) fn copy_while(&mut self, matches: impl Fn(u8) -> bool, out: &mut Vec<u8>) -> Result<(), Problem> {
+    pub(crate) fn copy_while(&mut self, matches: impl Fn(u8) -> bool, out: &mut Vec<u8>) -> Result<(), FileDefect> {
         loop {
             let ahead = self.ahead(1)?;
             let stop = ahead.iter().position(|byte| !matches(*byte));
@@ -148,7 +148,7 @@ impl<R: Read> Input<R> {
     }
 
     /// Consumes the rest of the line.
-    pub(crate) fn line(&mut self) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn line(&mut self) -> Result<Vec<u8>, FileDefect> {
         let mut line = Vec::new();
         self.copy_while(|byte| byte != b'\n', &mut line)?;
         self.accept(b"\n")?;

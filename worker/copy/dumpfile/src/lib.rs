@@ -35,7 +35,7 @@ mod statement;
 mod tests;
 
 pub use contents::{Contents, Definition, Loss, Sequence};
-pub use error::{Error, Problem};
+pub use error::{Error, FileDefect};
 pub use limits::Limits;
 pub use scanner::{Options, Scope, scan};
 pub use segment::{Rows, Segment};

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use crate::error::Problem;
+use crate::error::FileDefect;
 
 /// An upper estimate for an entry of [`Contents`](crate::Contents) with its names.
 const ENTRY_BYTES: usize = 1024;
@@ -48,9 +48,9 @@ impl Limits {
     }
 
     /// Accounts for one more entry of the result, which owns `size_bytes` apart from its names.
-    pub(crate) fn reserve(&self, size_bytes: usize) -> Result<(), Problem> {
+    pub(crate) fn reserve(&self, size_bytes: usize) -> Result<(), FileDefect> {
         let size_bytes = ENTRY_BYTES + size_bytes;
         let used_bytes = self.used_bytes.fetch_add(size_bytes, Ordering::Relaxed).saturating_add(size_bytes);
-        if used_bytes > self.result_bytes { Err(Problem::TooLong(self.result_bytes as u64)) } else { Ok(()) }
+        if used_bytes > self.result_bytes { Err(FileDefect::TooLong(self.result_bytes as u64)) } else { Ok(()) }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::{Error, Problem};
+use crate::error::{Error, FileDefect};
 
 /// How a file is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,13 +62,13 @@ impl Listing {
                 None | Some((_, "md5" | "sha256" | "log")) => {}
                 Some((stem, end)) => {
                     if stem.ends_with(".sql") || stem.ends_with(".csv") || ["dat", "tsv", "parquet"].contains(&end) {
-                        return Err(Problem::Unsupported("this file format or compression").at(file, 0));
+                        return Err(FileDefect::Unsupported("this file format or compression").at(file, 0));
                     }
                 }
             }
         }
         if let Some((_, file)) = texts.iter().find(|(stem, _)| listing.data.contains_key(*stem)) {
-            return Err(Problem::Unsupported("the output of `mysqldump --tab`").at(file, 0));
+            return Err(FileDefect::Unsupported("the output of `mysqldump --tab`").at(file, 0));
         }
         // Each view also has a placeholder table.
         listing.tables.retain(|prefix, _| !views.contains(prefix.as_str()));
@@ -82,7 +82,7 @@ impl Listing {
             (None, Some(prefix)) => (&mut self.tables, prefix),
             (None, None) => (&mut self.data, stem),
         };
-        files.insert(key.to_owned(), file.to_owned()).map_or(Ok(()), |_| Err(Problem::DuplicateFile.at(file, 0)))
+        files.insert(key.to_owned(), file.to_owned()).map_or(Ok(()), |_| Err(FileDefect::DuplicateFile.at(file, 0)))
     }
 
     /// The prefix of the table to which a key of [`data`](Self::data) belongs.

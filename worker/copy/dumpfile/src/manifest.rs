@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_model::TableName;
 
 use crate::{
-    Problem, Segment,
+    FileDefect, Segment,
     listing::{Compression, Listing},
 };
 
@@ -28,9 +28,9 @@ pub enum Mismatch {
 
 impl Manifest {
     /// Adds an entry of the form `file: count`.
-    pub(crate) fn add(&mut self, entry: &str) -> Result<(), Problem> {
+    pub(crate) fn add(&mut self, entry: &str) -> Result<(), FileDefect> {
         let (file, n_rows) = entry.rsplit_once(": ").unwrap_or_default();
-        self.0.insert(file.to_owned(), n_rows.parse().map_err(|_| Problem::Expected("a file and its row count"))?);
+        self.0.insert(file.to_owned(), n_rows.parse().map_err(|_| FileDefect::Expected("a file and its row count"))?);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, gtid::ParseGtidError};
 
 use crate::{
-    error::{Error, Problem},
+    error::{Error, FileDefect},
     manifest::Manifest,
 };
 
@@ -58,7 +58,7 @@ impl Metadata {
             if line.starts_with("Finished dump at") {
                 let positions = [&metadata.position.binlog, &metadata.after_connecting.binlog];
                 if positions.iter().any(|it| it.file.is_empty() != (it.offset == 0)) {
-                    return Err(Problem::Expected("both a binlog file and a position").at(file, offset));
+                    return Err(FileDefect::Expected("both a binlog file and a position").at(file, offset));
                 }
                 return Ok(metadata);
             }
@@ -72,17 +72,17 @@ impl Metadata {
             }
             offset += raw.len() as u64;
         }
-        Err(Problem::Truncated("the line `Finished dump at`").at(file, offset))
+        Err(FileDefect::Truncated("the line `Finished dump at`").at(file, offset))
     }
 
-    fn read_line(&mut self, section: &str, line: &str) -> Result<(), Problem> {
+    fn read_line(&mut self, section: &str, line: &str) -> Result<(), FileDefect> {
         const OWN: [&str; 4] = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS", "[master]", "[source]"];
         if let Some(entry) = line.strip_prefix("Rows in ") {
             return self.manifest.add(entry);
         }
         if let Some(format) = line.strip_prefix("DM dump format: ") {
-            let found: u64 = format.parse().map_err(|_| Problem::Expected("a format number"))?;
-            return if found > FORMAT { Err(Problem::NewerFormat { found, known: FORMAT }) } else { Ok(()) };
+            let found: u64 = format.parse().map_err(|_| FileDefect::Expected("a format number"))?;
+            return if found > FORMAT { Err(FileDefect::NewerFormat { found, known: FORMAT }) } else { Ok(()) };
         }
         let (key, value) = line.split_once([':', '=']).unwrap_or_default();
         let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().trim_matches(['"', '\'']));
@@ -100,7 +100,7 @@ impl Metadata {
             _ if ["", "(null)"].contains(&value) => {}
             "log" | "file" | "source_log_file" => position.binlog.file = value.to_owned(),
             "pos" | "position" | "source_log_pos" => {
-                position.binlog.offset = value.parse().map_err(|_| Problem::Expected("a binlog position"))?;
+                position.binlog.offset = value.parse().map_err(|_| FileDefect::Expected("a binlog position"))?;
             }
             "gtid" | "executed_gtid_set" => position.gtids = value.to_owned(),
             _ => {}

@@ -4,7 +4,7 @@ use std::{io::Read, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{error::Problem, input::Input};
+use crate::{error::FileDefect, input::Input};
 
 /// MySQL's limit for a table.
 pub(crate) const MAX_COLUMNS: usize = 4096;
@@ -45,9 +45,12 @@ impl Row {
     }
 
     /// Adds the value that `read` appends to the buffer.
-    pub(crate) fn push(&mut self, read: impl FnOnce(&mut Vec<u8>) -> Result<Literal, Problem>) -> Result<(), Problem> {
+    pub(crate) fn push(
+        &mut self,
+        read: impl FnOnce(&mut Vec<u8>) -> Result<Literal, FileDefect>,
+    ) -> Result<(), FileDefect> {
         if self.values.len() == MAX_COLUMNS {
-            return Err(Problem::Expected("the end of the row"));
+            return Err(FileDefect::Expected("the end of the row"));
         }
         let start = self.bytes.len();
         let literal = read(&mut self.bytes)?;
@@ -68,7 +71,7 @@ pub(crate) fn read_string(
     quote: u8,
     backslash: Backslash,
     out: &mut Vec<u8>,
-) -> Result<(), Problem> {
+) -> Result<(), FileDefect> {
     const MISSING: &str = "the end of a string";
     let escape = if backslash == Backslash::Plain { quote } else { b'\\' };
     loop {
@@ -81,7 +84,7 @@ pub(crate) fn read_string(
                 b'Z' => 0x1a,
                 byte @ (b'\\' | b'\'' | b'"') => byte,
                 _ if backslash == Backslash::Presumed => {
-                    return Err(Problem::Expected("an escape sequence of Dumpling (see `escape-backslash`)"));
+                    return Err(FileDefect::Expected("an escape sequence of Dumpling (see `escape-backslash`)"));
                 }
                 b'b' => 0x08,
                 b't' => b'\t',
@@ -102,7 +105,7 @@ pub(crate) fn read_string(
 }
 
 /// Reads the characters of a number. The decoder checks their order.
-pub(crate) fn read_number(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<Literal, Problem> {
+pub(crate) fn read_number(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
     let start = out.len();
     input.copy_while(is_in_number, out)?;
     if out.len() == start { input.unexpected("a literal value") } else { Ok(Literal::Number) }

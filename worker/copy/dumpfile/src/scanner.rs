@@ -14,7 +14,7 @@ use crate::{
     contents::{Contents, Definition, Sequence},
     csv,
     decoder::{Decoder, Encoding, Format, column_runs},
-    error::{Error, Problem},
+    error::{Error, FileDefect},
     input::Input,
     limits::Limits,
     listing::Compression,
@@ -97,16 +97,16 @@ pub fn scan(
     })
 }
 
-fn parse_definition(sql: &str) -> Result<Table, Problem> {
-    let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(|it| Problem::Definition(Box::new(it)))?;
+fn parse_definition(sql: &str) -> Result<Table, FileDefect> {
+    let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(|it| FileDefect::Definition(Box::new(it)))?;
     if let Some(name) = table.engine.as_deref().filter(|name| dm_ddl::is_external_engine(name)) {
-        return Err(Problem::ExternalEngine(name.into()));
+        return Err(FileDefect::ExternalEngine(name.into()));
     }
     Ok(table)
 }
 
-fn checked_name(name: String) -> Result<String, Problem> {
-    if name.len() > MAX_NAME_BYTES { Err(Problem::Expected("a name of at most 64 characters")) } else { Ok(name) }
+fn checked_name(name: String) -> Result<String, FileDefect> {
+    if name.len() > MAX_NAME_BYTES { Err(FileDefect::Expected("a name of at most 64 characters")) } else { Ok(name) }
 }
 
 struct Scanner<'a, R> {
@@ -132,23 +132,23 @@ struct Run {
 }
 
 impl<R: Read> Scanner<'_, R> {
-    fn run(&mut self) -> Result<(), Problem> {
+    fn run(&mut self) -> Result<(), FileDefect> {
         self.input.accept("\u{feff}".as_bytes())?;
         match self.input.ahead(2)? {
             [] if self.scope.may_be_empty => {
                 self.contents.with_empty_files.extend(self.scope.table.take().map(|(name, _)| name));
                 Ok(())
             }
-            [] => Err(Problem::Truncated("all of its content")),
+            [] => Err(FileDefect::Truncated("all of its content")),
             // Redirecting output in Windows PowerShell writes such files.
-            [0xff, 0xfe, ..] => Err(Problem::Charset("UTF-16".to_owned())),
+            [0xff, 0xfe, ..] => Err(FileDefect::Charset("UTF-16".to_owned())),
             _ if self.session.is_csv => self.scan_csv(),
             _ => self.scan_sql(),
         }
     }
 
-    fn scan_csv(&mut self) -> Result<(), Problem> {
-        let (table, _) = self.scope.table.clone().ok_or(Problem::NoDefinition)?;
+    fn scan_csv(&mut self) -> Result<(), FileDefect> {
+        let (table, _) = self.scope.table.clone().ok_or(FileDefect::NoDefinition)?;
         csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
         let header = (0..self.row.values.len()).map(|idx| self.row.value(idx).unwrap_or_default().to_vec());
         let mut run = self.begin_run(table, &header.collect::<Vec<_>>())?;
@@ -160,7 +160,7 @@ impl<R: Read> Scanner<'_, R> {
         self.split(&mut run)
     }
 
-    fn scan_sql(&mut self) -> Result<(), Problem> {
+    fn scan_sql(&mut self) -> Result<(), FileDefect> {
         let mut next = sql::read_item(&mut self.input)?;
         while let Some(item) = next {
             match item {
@@ -177,9 +177,9 @@ impl<R: Read> Scanner<'_, R> {
         self.end_dump()
     }
 
-    fn end_dump(&mut self) -> Result<(), Problem> {
+    fn end_dump(&mut self) -> Result<(), FileDefect> {
         if self.needs_footer {
-            return Err(Problem::Truncated("the final comment `-- Dump completed`"));
+            return Err(FileDefect::Truncated("the final comment `-- Dump completed`"));
         }
         if !self.contents.tables.is_empty() {
             self.options.limits.reserve(self.position.binlog.file.len() + self.position.gtids.len())?;
@@ -189,7 +189,7 @@ impl<R: Read> Scanner<'_, R> {
     }
 
     /// Scans consecutive statements that begin like `insert`, and returns the item after them.
-    fn scan_inserts(&mut self, insert: &Insert) -> Result<Option<Item>, Problem> {
+    fn scan_inserts(&mut self, insert: &Insert) -> Result<Option<Item>, FileDefect> {
         let database = insert.database.as_deref().map(|name| self.lossy_text(name));
         let table = self.qualify(database, self.lossy_text(&insert.table))?;
         let is_included = self.scope.table.is_some() || (self.options.includes)(&table);
@@ -209,9 +209,9 @@ impl<R: Read> Scanner<'_, R> {
         Ok(next)
     }
 
-    fn begin_run(&mut self, table: TableName, columns: &[Vec<u8>]) -> Result<Run, Problem> {
+    fn begin_run(&mut self, table: TableName, columns: &[Vec<u8>]) -> Result<Run, FileDefect> {
         let of_file = self.scope.table.as_ref().filter(|(name, _)| *name == table).map(|(_, definition)| definition);
-        let table_def = &of_file.or(self.contents.tables.get(&table)).ok_or(Problem::NoDefinition)?.table_def;
+        let table_def = &of_file.or(self.contents.tables.get(&table)).ok_or(FileDefect::NoDefinition)?.table_def;
         let names: Vec<String> = columns.iter().map(|name| self.lossy_text(name)).collect();
         let format = Format { columns: column_runs(table_def, &names)?, ..self.session.clone() };
         let decoder = Decoder::new(table_def, &format);
@@ -221,12 +221,12 @@ impl<R: Read> Scanner<'_, R> {
         Ok(run)
     }
 
-    fn add_row(&mut self, run: &mut Run) -> Result<(), Problem> {
+    fn add_row(&mut self, run: &mut Run) -> Result<(), FileDefect> {
         run.segment.n_rows += 1;
         run.decoder.decode(&mut self.row)
     }
 
-    fn split_if_full(&mut self, run: &mut Run) -> Result<(), Problem> {
+    fn split_if_full(&mut self, run: &mut Run) -> Result<(), FileDefect> {
         if self.input.offset() - run.segment.offset >= self.options.segment_bytes {
             self.split(run)?;
         }
@@ -234,7 +234,7 @@ impl<R: Read> Scanner<'_, R> {
     }
 
     /// Ends the run's segment at the current offset, and begins the next one.
-    fn split(&mut self, run: &mut Run) -> Result<(), Problem> {
+    fn split(&mut self, run: &mut Run) -> Result<(), FileDefect> {
         let (end, crc32) = (self.input.offset(), self.input.take_checksum());
         if run.segment.n_rows > 0 {
             self.options.limits.reserve(size_of_val(run.segment.format.columns.as_slice()))?;
@@ -245,7 +245,7 @@ impl<R: Read> Scanner<'_, R> {
         Ok(())
     }
 
-    fn apply(&mut self, statement: Statement, bytes: &[u8]) -> Result<(), Problem> {
+    fn apply(&mut self, statement: Statement, bytes: &[u8]) -> Result<(), FileDefect> {
         match statement {
             Statement::Use(database) => self.scope.database = Some(database),
             Statement::CreateDatabase(name, defaults) => {
@@ -286,7 +286,7 @@ impl<R: Read> Scanner<'_, R> {
         names: Option<String>,
         time_zone: Option<String>,
         sql_mode: Option<String>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), FileDefect> {
         self.session.encoding = match names.map(|name| name.to_ascii_lowercase()).as_deref() {
             None => self.session.encoding,
             Some("utf8mb4") => Encoding::Utf8mb4,
@@ -294,7 +294,7 @@ impl<R: Read> Scanner<'_, R> {
             Some("latin1") => Encoding::Latin1,
             Some("binary") if self.options.may_be_dumpling => Encoding::ByQuote,
             Some("binary") => Encoding::Binary,
-            Some(other) => return Err(Problem::Charset(other.to_owned())),
+            Some(other) => return Err(FileDefect::Charset(other.to_owned())),
         };
         self.session.time_zone = time_zone.or(self.session.time_zone.take());
         if let Some(mode) = sql_mode {
@@ -304,7 +304,7 @@ impl<R: Read> Scanner<'_, R> {
         Ok(())
     }
 
-    fn create_table(&mut self, name: TableName, bytes: &[u8]) -> Result<(), Problem> {
+    fn create_table(&mut self, name: TableName, bytes: &[u8]) -> Result<(), FileDefect> {
         // Old versions of mydumper write a sequence as the table that stores its state.
         let is_sequence = bytes.ends_with(b" SEQUENCE=1");
         if is_sequence || !(self.options.includes)(&name) {
@@ -315,7 +315,7 @@ impl<R: Read> Scanner<'_, R> {
         // The text is also kept in parsed form, where a column is the largest element of a list.
         let n_elements = bytes.split(|byte| *byte == b',').count();
         self.options.limits.reserve(2 * bytes.len() + n_elements * size_of::<Column>())?;
-        let create_sql = self.definition_text(bytes).ok_or(Problem::StatementEncoding)?;
+        let create_sql = self.definition_text(bytes).ok_or(FileDefect::StatementEncoding)?;
         // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must not hide the query.
         if create_sql.contains("/*M!") || create_sql.contains("/*T!") {
             let for_mysql = create_sql.replace("/*T!", "/*  ");
@@ -323,7 +323,7 @@ impl<R: Read> Scanner<'_, R> {
             parse_definition(&for_mysql.replace("/*M!", "/*!"))?;
             parse_definition(&create_sql.replace("/*M!", "/*!"))?;
             if has_ambiguous_comment(&create_sql) {
-                return Err(Problem::Expected("an executable comment without open quotes or nested comments"));
+                return Err(FileDefect::Expected("an executable comment without open quotes or nested comments"));
             }
         }
         let table_def = parse_definition(&create_sql)?;
@@ -340,8 +340,8 @@ impl<R: Read> Scanner<'_, R> {
         Charset::Utf8.decode(bytes).or_else(in_table_charset).map(String::from)
     }
 
-    fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, Problem> {
-        let database = database.or_else(|| self.scope.database.clone()).ok_or(Problem::NoDatabase)?;
+    fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, FileDefect> {
+        let database = database.or_else(|| self.scope.database.clone()).ok_or(FileDefect::NoDatabase)?;
         Ok(TableName::new(checked_name(database)?, checked_name(table)?))
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     csv,
     decoder::{Decoder, Format},
-    error::{Error, Problem},
+    error::{Error, FileDefect},
     input::Input,
     limits::Limits,
     row::Row,
@@ -61,7 +61,7 @@ impl<'a> Rows<'a> {
         let select = |column: &usize| {
             segment.format.column_indexes().position(|idx| idx == *column).ok_or_else(|| {
                 let name = table.columns.get(*column).map(|column| column.name.clone());
-                Problem::MissingColumn(name.unwrap_or_default()).at(&segment.file, segment.offset)
+                FileDefect::MissingColumn(name.unwrap_or_default()).at(&segment.file, segment.offset)
             })
         };
         Ok(Self {
@@ -89,7 +89,7 @@ impl<'a> Rows<'a> {
         Ok(Some(self.selected.iter().map(|idx| self.row.value(*idx)).collect()))
     }
 
-    fn read(&mut self) -> Result<(), Problem> {
+    fn read(&mut self) -> Result<(), FileDefect> {
         let Format { is_csv, backslash, .. } = self.segment.format;
         if is_csv {
             csv::read_row(&mut self.input, backslash, &mut self.row)?;

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use crate::{
-    error::Problem,
+    error::FileDefect,
     input::Input,
     row::{Backslash, Literal, MAX_COLUMNS, Row, read_number, read_string},
 };
@@ -31,7 +31,7 @@ pub(crate) struct Insert {
 }
 
 /// Returns `None` at the end of the file.
-pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, Problem> {
+pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, FileDefect> {
     input.begin_statement();
     input.skip_space()?;
     input.begin_statement();
@@ -51,7 +51,7 @@ pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, Pr
     }))
 }
 
-fn read_block_comment(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
+fn read_block_comment(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     let mut text = Vec::new();
     while !input.accept(b"*/")? {
         text.push(input.byte("the end of a comment")?);
@@ -60,16 +60,16 @@ fn read_block_comment(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> 
 }
 
 /// mariadb-dump's first line is a client command without a semicolon.
-fn accept_sandbox_command(input: &mut Input<impl Read>) -> Result<bool, Problem> {
+fn accept_sandbox_command(input: &mut Input<impl Read>) -> Result<bool, FileDefect> {
     Ok(input.accept(b"/*M!999999\\-")? || input.accept(b"/*!999999\\-")?)
 }
 
 /// Skips lines rather than tokens, because each body has its own character set and SQL mode.
-fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), Problem> {
+fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), FileDefect> {
     let mut is_done = input.line()?.trim_ascii() == b";";
     while !is_done {
         if input.peek()?.is_none() {
-            return Err(Problem::Truncated("`DELIMITER ;`"));
+            return Err(FileDefect::Truncated("`DELIMITER ;`"));
         }
         is_done = input.line()?.trim_ascii().eq_ignore_ascii_case(b"DELIMITER ;");
     }
@@ -78,7 +78,7 @@ fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), Problem> {
 
 /// If the first quoted token has double quotes, the statement was written under ANSI_QUOTES. Its identifiers then get
 /// backticks, as in all other stored definitions.
-fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
+fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     const MISSING: &str = "the end of a statement";
     let (mut text, mut first_quote) = (Vec::new(), None);
     loop {
@@ -108,7 +108,7 @@ fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
 }
 
 /// REPLACE and IGNORE have no effect: the task's `on-duplicate-logical` decides about duplicate keys.
-fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, Problem> {
+fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, FileDefect> {
     input.token(b"DELAYED")?;
     input.token(b"IGNORE")?;
     input.require(b"INTO", "INTO")?;
@@ -127,7 +127,7 @@ fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, Problem> {
     Ok(insert)
 }
 
-fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
+fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     let mut name = Vec::new();
     if input.token(b"`")? {
         read_string(input, b'`', Backslash::Plain, &mut name)?;
@@ -140,7 +140,7 @@ fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
 }
 
 /// Reads a row and the separator after it. Returns whether the statement has another row.
-pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<bool, Problem> {
+pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<bool, FileDefect> {
     input.skip_space()?;
     input.begin_row();
     row.clear();
@@ -158,7 +158,7 @@ pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: 
     input.require(b";", "a comma or the end of the INSERT statement").map(|()| false)
 }
 
-fn read_value(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, Problem> {
+fn read_value(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
     // mydumper wraps JSON values like this.
     if input.token(b"CONVERT(")? {
         let literal = read_literal(input, backslash, out)?;
@@ -175,7 +175,7 @@ fn read_value(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<
     read_literal(input, backslash, out)
 }
 
-fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, Problem> {
+fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
     if input.accept(b"'")? {
         read_string(input, b'\'', backslash, out).map(|()| Literal::SingleQuoted)
     } else if input.accept(b"\"")? {
@@ -196,14 +196,14 @@ fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Ve
     }
 }
 
-fn read_hex(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), Problem> {
+fn read_hex(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), FileDefect> {
     let (mut digits, start) = (Vec::new(), out.len());
     input.copy_while(|byte| byte.is_ascii_hexdigit(), &mut digits)?;
     out.resize(start + digits.len() / 2, 0);
     hex::decode_to_slice(digits, &mut out[start..]).or_else(|_| input.unexpected("a hexadecimal digit"))
 }
 
-fn read_bits(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), Problem> {
+fn read_bits(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), FileDefect> {
     let mut digits = Vec::new();
     input.copy_while(|byte| matches!(byte, b'0' | b'1'), &mut digits)?;
     out.extend(digits.rchunks(8).rev().map(|bits| bits.iter().fold(0_u8, |byte, bit| (byte << 1) | (bit & 1))));

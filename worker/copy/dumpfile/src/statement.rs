@@ -9,7 +9,7 @@ use dm_ddl::table::SchemaDefaults;
 use dm_model::BinlogPosition;
 use regex::Regex;
 
-use crate::error::Problem;
+use crate::error::FileDefect;
 
 /// Compiles a case-insensitive pattern once. `NAME` stands for an identifier, and a space for any white space.
 macro_rules! pattern {
@@ -60,7 +60,7 @@ pub(crate) enum Statement {
 }
 
 impl Statement {
-    pub(crate) fn parse(text: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(text: &str) -> Result<Self, FileDefect> {
         // Unwraps version comments, but leaves quoted names intact.
         let bare = pattern!(r"((?:`[^`]*`)+)|/\*M?![0-9]*|\*/").replace_all(text, "${1} ");
         let bare = bare.trim();
@@ -71,7 +71,7 @@ impl Statement {
             r"^(?:$|(?:drop|lock|unlock|start|stop|flush|analyze|change|select|prepare|execute|deallocate) ",
             r"|(?:begin|commit)$|alter database |alter table NAME (?:dis|en)able keys$)"
         ));
-        if harmless.is_match(bare) { Ok(Self::Ignored) } else { Err(Problem::Unsupported("this kind of statement")) }
+        if harmless.is_match(bare) { Ok(Self::Ignored) } else { Err(FileDefect::Unsupported("this kind of statement")) }
     }
 
     pub(crate) fn of_comment(text: &str) -> Self {

@@ -94,7 +94,7 @@ fn the_precheck_stops_before_any_part_of_a_dump_fills_the_memory() {
         let sql = format!("USE d; CREATE TABLE t (a LONGBLOB); {rest}");
         let (mut unread, options) = (sql.as_bytes(), Options { limits: Limits::of_precheck(), ..Options::default() });
         let error = scan("d.sql", &mut unread, Scope::default(), &options, &mut Contents::default()).unwrap_err();
-        assert!(matches!(error.problem, Problem::TooLong(_)) && !unread.is_empty(), "{}: {error}", &rest[..30]);
+        assert!(matches!(error.problem, FileDefect::TooLong(_)) && !unread.is_empty(), "{}: {error}", &rest[..30]);
     }
 }
 
@@ -111,7 +111,7 @@ fn exact_floats_are_no_loss() {
 fn engines_that_store_rows_elsewhere_are_refused() {
     for options in ["ENGINE=MRG_MyISAM UNION=(other.v) INSERT_METHOD=LAST", "ENGINE='connect'"] {
         let error = contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).unwrap_err();
-        assert!(matches!(error.problem, Problem::ExternalEngine(_)), "{options}");
+        assert!(matches!(error.problem, FileDefect::ExternalEngine(_)), "{options}");
     }
 }
 
@@ -170,7 +170,7 @@ fn nothing_but_literals_and_definitions_is_accepted() {
 fn an_endless_statement_does_not_exhaust_memory() {
     let endless = b"SET a='".chain(std::io::repeat(b'x'));
     let error = scan("d.sql", endless, Scope::default(), &Options::default(), &mut Contents::default()).unwrap_err();
-    assert!(matches!(error.problem, Problem::TooLong(_)));
+    assert!(matches!(error.problem, FileDefect::TooLong(_)));
 }
 
 const SCRIPT: &str = "-- MySQL dump 10.13\n-- Host: h    Database: d\n\

@@ -22,7 +22,7 @@ use dm_rules::{
 };
 
 pub use self::derived::SwapTableDefs;
-pub use self::problem::Problem;
+pub use self::problem::SwapProblem;
 use crate::{
     changed_tables::changed_tables,
     table_defs::TableDefs,
@@ -49,7 +49,7 @@ pub struct Rewritten {
     pub tool_tables: BTreeMap<TableName, Option<ToolTable>>,
     pub undos: Vec<Undo>,
     /// Set if an operator must decide what the target executes. `pieces` then serve only to track table definitions.
-    pub problem: Option<(TableName, Problem)>,
+    pub problem: Option<(TableName, SwapProblem)>,
     /// Real tables that still exist: `pieces` drop them only to invalidate their tracked definitions.
     pub living_on: Vec<TableName>,
     /// If set, the result is invalid: the caller must look up this table's definitions and rewrite the statement again.
@@ -176,7 +176,7 @@ impl Rewriter<'_> {
         let before = self.table_defs.table(real);
         let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
         let pieces = match known {
-            _ if !is_in_target => Err(Problem::NoOriginal),
+            _ if !is_in_target => Err(SwapProblem::NoOriginal),
             Some(ToolTable::Ghost(ghost)) if !ghost.statements.is_empty() => {
                 saved::pieces(&ghost.statements, real, before, &self.context)
             }
@@ -211,7 +211,7 @@ impl Rewriter<'_> {
     }
 
     /// Derives the ALTER from the definitions before and after the swap, if the ghost's DDL was not saved.
-    fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, Problem> {
+    fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, SwapProblem> {
         let Some(table_defs) = self.looked_up.get(real) else {
             self.result.needs = Some(real.clone());
             return Ok(Vec::new());
@@ -220,9 +220,9 @@ impl Rewriter<'_> {
     }
 
     /// The reverse ALTER for a tool that swaps the original table back.
-    fn undo(&self, original: &TableName, real: &TableName) -> Result<Vec<Piece>, Problem> {
+    fn undo(&self, original: &TableName, real: &TableName) -> Result<Vec<Piece>, SwapProblem> {
         let undo = self.undos.iter().find(|undo| undo.original == *original && undo.real == *real);
-        let (undo, now) = undo.zip(self.table_defs.table(real)).ok_or(Problem::OldRows)?;
+        let (undo, now) = undo.zip(self.table_defs.table(real)).ok_or(SwapProblem::OldRows)?;
         derived::alter(real, &now.clauses_to(&undo.table_def)?, &self.context)
     }
 

@@ -13,7 +13,7 @@ use dm_copy_plan::copy::{Copy, Verb};
 use dm_row::mapping::Spec;
 use dm_store::fence::SqlWrite;
 use dm_validation::{
-    repair::{Action, Refusal, STEPS, Step, decide},
+    repair::{Action, RepairRefusal, RepairStep, STEPS, decide},
     row::{Found, Key, Row},
     rule::{Observation, Unlogged},
 };
@@ -28,7 +28,7 @@ use crate::{
     subtask::{OWN, Subtask},
 };
 
-type OrRefusal<T> = std::result::Result<T, Refusal>;
+type OrRefusal<T> = std::result::Result<T, RepairRefusal>;
 
 pub(super) struct Batch<'a> {
     comparison: &'a Comparison,
@@ -61,31 +61,32 @@ impl<'a> Batch<'a> {
         let (mut window, mut hold, plan) = (Window::default(), None, &comparison.plan);
         for step in STEPS {
             match step {
-                Step::OpenWindow => window = Window::open(lane, comparison).await?,
-                Step::ReadUncommitted => {
+                RepairStep::OpenWindow => window = Window::open(lane, comparison).await?,
+                RepairStep::ReadUncommitted => {
                     let found = read_source(lane, comparison, keys, Isolation::Uncommitted).await?;
                     record(&mut batch.seen, found, |seen, found| seen.uncommitted = found);
                 }
-                Step::ReadSource => batch.read_rows(lane, target, keys).await?,
-                Step::AwaitReplication => {
+                RepairStep::ReadSource => batch.read_rows(lane, target, keys).await?,
+                RepairStep::AwaitReplication => {
                     for source_idx in comparison.source_idxs() {
                         lane.await_replication(source_idx).await?;
                     }
                 }
-                Step::Hold => {
+                RepairStep::Hold => {
                     hold = Some(
                         Hold::acquire(target).await.ok_or_else(|| Error::Waiting("replication to pause".to_owned()))?,
                     )
                 }
-                Step::ReadTarget => batch.read_target(lane, keys).await?,
-                Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
-                Step::RereadSource => {
+                RepairStep::ReadTarget => batch.read_target(lane, keys).await?,
+                RepairStep::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {
+                }
+                RepairStep::RereadSource => {
                     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                         let found = read_source(lane, comparison, keys, isolation).await?;
                         record(&mut batch.seen, found, |seen, found| seen.on_reread(&found));
                     }
                 }
-                Step::ReadWindow => batch.unlogged = window.read(lane, comparison, &mut batch.seen).await?,
+                RepairStep::ReadWindow => batch.unlogged = window.read(lane, comparison, &mut batch.seen).await?,
             }
         }
         // Fails if the servers, the table definitions or the set of shards have changed during the reads.
@@ -108,14 +109,14 @@ impl<'a> Batch<'a> {
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
         let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
         let keeps_extra_rows = entry.reason_for_extra_rows(subtask).is_some();
-        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(Refusal::AmbiguousKey);
+        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(RepairRefusal::AmbiguousKey);
         match action {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
-            _ if is_contested || entry.has_unknown_shards => Err(Refusal::OtherSource),
+            _ if is_contested || entry.has_unknown_shards => Err(RepairRefusal::OtherSource),
             // The task makes rows differ on purpose, for example with an event filter.
-            _ if self.comparison.omission().is_some() => Err(Refusal::Filtered),
-            Action::Delete(_) if keeps_extra_rows => Err(Refusal::Filtered),
+            _ if self.comparison.omission().is_some() => Err(RepairRefusal::Filtered),
+            Action::Delete(_) if keeps_extra_rows => Err(RepairRefusal::Filtered),
             Action::Insert(n_rows) => {
                 self.rows[key].clone().map(|row| (0..n_rows).map(|_| SqlWrite::new(row.insert.clone())).collect())
             }
@@ -188,9 +189,9 @@ impl<'a> Batch<'a> {
                 let Some(seen) = self.seen.get_mut(row.key()) else { return };
                 seen.source.add(&row);
                 let written = match &copy {
-                    _ if shard.source_idx != OWN => Err(Refusal::OtherSource),
-                    Some(copy) => SourceRow::new(copy, copied).ok_or(Refusal::ValueNotKept),
-                    None => Err(Refusal::DefinitionMismatch),
+                    _ if shard.source_idx != OWN => Err(RepairRefusal::OtherSource),
+                    Some(copy) => SourceRow::new(copy, copied).ok_or(RepairRefusal::ValueNotKept),
+                    None => Err(RepairRefusal::DefinitionMismatch),
                 };
                 self.rows.insert(row.key().to_vec(), written);
             };

@@ -31,7 +31,7 @@ const DOING: &str = "read the server's role";
 pub struct Survey {
     db: DbConfig,
     servers: Vec<Server>,
-    requests: JoinSet<(usize, Result<Session>)>,
+    requests: JoinSet<(usize, Result<ProbedServer>)>,
 }
 
 #[derive(Debug)]
@@ -44,12 +44,12 @@ struct Server {
 enum State {
     New,
     Asked(Instant),
-    Answered(Box<Session>),
+    Answered(Box<ProbedServer>),
     Failed(Box<Error>, Instant),
 }
 
 #[derive(Debug)]
-struct Session {
+struct ProbedServer {
     conn: Conn,
     facts: ServerFacts,
     member: Member,
@@ -171,7 +171,7 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 /// A kept connection that was killed says nothing about its server, so a new one is tried at once.
-async fn ask(server: DbConfig, kept: Option<Session>) -> Result<Session> {
+async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServer> {
     if let Some(session) = kept
         && let Ok(session) = session.refresh().await
     {
@@ -185,10 +185,10 @@ async fn ask(server: DbConfig, kept: Option<Session>) -> Result<Session> {
     }
     let member =
         Member { identity: facts.identity(), is_writable: false, replication: Replication::None, tidb_servers };
-    Session { conn, facts, member }.refresh().await
+    ProbedServer { conn, facts, member }.refresh().await
 }
 
-impl Session {
+impl ProbedServer {
     async fn refresh(mut self) -> Result<Self> {
         // The readers of Aurora have only the second variable on.
         let sql =

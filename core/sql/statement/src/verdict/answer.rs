@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{Answer as Promise, Certainty};
+use crate::{Certainty, Promise};
 
 /// Servers sort longer strings by a prefix only (`max_sort_length`).
 const MAX_SORTED_BYTES: usize = 200;

@@ -32,7 +32,7 @@ const FEATURES: [(&str, &str, &str); 4] = [
 
 /// A server's error. The message may quote values.
 #[derive(Clone)]
-pub struct Refusal {
+pub struct ErrorReply {
     pub number: u16,
     pub message: String,
 }
@@ -57,7 +57,7 @@ pub struct Diagnosis<'a> {
     pub own_settings: Vec<&'a str>,
 }
 
-impl Refusal {
+impl ErrorReply {
     /// Why the error says nothing about the application's statement, if so.
     pub fn obstacle(&self) -> Option<Unchecked> {
         match self.number {
@@ -84,7 +84,7 @@ impl Refusal {
 
 impl Diagnosis<'_> {
     /// Judges the target's error. `source` is the source's error for the same statement.
-    pub fn refusal(&self, target: &Refusal, source: Option<&Refusal>) -> Outcome {
+    pub fn refusal(&self, target: &ErrorReply, source: Option<&ErrorReply>) -> Outcome {
         // DM usually may not prepare writes in the source, which checks that only after the syntax.
         let source = source.filter(|it| it.obstacle() != Some(Unchecked::Denied) || !self.is_incompatible(target));
         match (target.obstacle(), source) {
@@ -92,7 +92,7 @@ impl Diagnosis<'_> {
             (None, Some(source)) if source.obstacle().is_none() => Unchecked::RefusedBySource.into(),
             (None, _) if matches!(target.number, 1049 | 1146) => Unchecked::MissingObject.into(),
             (None, source) => source
-                .and_then(Refusal::obstacle)
+                .and_then(ErrorReply::obstacle)
                 .map_or_else(|| Outcome::Found(self.of_error(target.number)), Into::into),
         }
     }
@@ -138,7 +138,7 @@ impl Diagnosis<'_> {
     }
 
     /// False for errors that a statement from before a schema change gets from the source, too.
-    fn is_incompatible(&self, refusal: &Refusal) -> bool {
+    fn is_incompatible(&self, refusal: &ErrorReply) -> bool {
         let lacks_columns = || self.tables.iter().any(|it| it.columns().count() < it.source.columns.len());
         !matches!(refusal.number, 1054 | 1136) || lacks_columns()
     }

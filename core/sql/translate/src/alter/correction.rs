@@ -21,7 +21,7 @@ use dm_model::name::quote_identifier;
 use crate::collation::charset_of;
 use crate::implicit_keys::ImplicitKeys;
 use crate::index::{columns, has, spare_name};
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::rewrite::clauses::extra_clause;
 use crate::source_ddl::SourceDdl;
 use crate::text::write_collation;
@@ -57,7 +57,7 @@ impl<'a> Corrector<'a> {
     }
 
     /// Applies all corrections, and parses the edited ALTER again.
-    pub(super) fn corrected(mut self, keys: &ImplicitKeys) -> Result<Corrected, Refusal> {
+    pub(super) fn corrected(mut self, keys: &ImplicitKeys) -> Result<Corrected, TranslationRefusal> {
         self.cover_foreign_keys();
         // Drop or rename the indexes that the source dropped or named implicitly for its foreign keys.
         self.out.later.extend(keys.corrections(self.ddl.after).into_iter().map(|clause| (clause, 0)));
@@ -158,7 +158,7 @@ impl<'a> Corrector<'a> {
     /// Defers the collation change of an indexed column that inherits a new table default. TiDB accepts the source's
     /// statement, but rejects an explicit collation change of an indexed column. So the column keeps its collation in
     /// the ALTER; afterwards its indexes are dropped, it is modified, and they are recreated.
-    fn put_off_collations(&mut self) -> Result<(), Refusal> {
+    fn put_off_collations(&mut self) -> Result<(), TranslationRefusal> {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return Ok(()) };
         let (Some(default), None) = (default_collation(self.translated), converted_collation(self.translated)) else {
             return Ok(());

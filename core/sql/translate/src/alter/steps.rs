@@ -20,7 +20,7 @@ use super::multi_change::needs_fallback;
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::index::has;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::rewrite::clauses::extra_clause;
 use crate::source_ddl::SourceDdl;
 use crate::text::text_of_clauses;
@@ -70,7 +70,7 @@ impl<'a> StepPlan<'a> {
 
     /// Returns the clauses of each statement: the whole ALTER, then its steps if needed. The number is how many of the
     /// following statements run only if TiDB rejects this one.
-    pub(super) fn whole_or_steps(self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
+    pub(super) fn whole_or_steps(self, corrected: &Corrected) -> Result<Vec<(String, u32)>, TranslationRefusal> {
         let whole = text_of_clauses(&corrected.whole);
         if whole.is_empty() {
             return Ok(Vec::new());
@@ -87,7 +87,7 @@ impl<'a> StepPlan<'a> {
 
     /// Assigns each clause to a phase, and returns the clauses in phase order. Renames are ordered separately, because
     /// they may swap names; so a CHANGE among other clauses is split into a rename and a MODIFY.
-    fn single_changes(mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
+    fn single_changes(mut self, translated: &Piece) -> Result<Vec<String>, TranslationRefusal> {
         let editor = Editor::new(translated);
         for clause in translated.clauses() {
             let mut text = editor.text(clause.run.clone());
@@ -203,7 +203,7 @@ impl<'a> StepPlan<'a> {
 
     /// TiDB can neither drop a column from a composite index nor change an indexed column's collation, so such indexes
     /// are dropped and recreated.
-    fn recreate_keys(&mut self, before: &Table, after: &Table) -> Result<(), Refusal> {
+    fn recreate_keys(&mut self, before: &Table, after: &Table) -> Result<(), TranslationRefusal> {
         for key in &before.indexes {
             let rename = self.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
             let kept = after.index(rename.map_or(&key.name, |at| &self.key_renames[at].1));

@@ -20,7 +20,7 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use super::ImplicitKeys;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::servers::Servers;
 use crate::source_ddl::SourceDdl;
 use crate::text::table_of;
@@ -40,7 +40,7 @@ impl ImplicitKeys {
         warnings: &mut BTreeSet<String>,
         translated: &Piece,
         target: Option<&TableName>,
-    ) -> Result<Option<Piece>, Refusal> {
+    ) -> Result<Option<Piece>, TranslationRefusal> {
         let is_create = translated.clauses().is_empty();
         // The same product generates the same names in a CREATE TABLE, provided that the table's name is the same.
         let is_alike = ddl.servers.source.product == ddl.servers.target.product

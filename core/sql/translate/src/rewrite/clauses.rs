@@ -18,7 +18,7 @@ use super::Rewrite;
 use crate::check::doubt::Doubt;
 use crate::collation::{charset_clause, describe};
 use crate::index::has;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::source_ddl::SourceDdl;
 use crate::text::{joined, table_of};
 
@@ -40,7 +40,7 @@ pub(crate) fn translate_clauses(
     ddl: SourceDdl<'_>,
     warnings: &mut BTreeSet<String>,
     doubts: &mut Vec<Doubt>,
-) -> Result<Clauses, Refusal> {
+) -> Result<Clauses, TranslationRefusal> {
     ClauseRewrite { ddl, rewrite: Rewrite::new(ddl, warnings), doubts }.clauses()
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn extra_clause(
     ddl: SourceDdl<'_>,
     warnings: &mut BTreeSet<String>,
     clause: &str,
-) -> Result<String, Refusal> {
+) -> Result<String, TranslationRefusal> {
     let piece = ddl.piece.printed_sibling(&format!("ALTER TABLE {} {clause}", table_of(ddl.piece)))?;
     Ok(joined(&translate_clauses(SourceDdl { piece: &piece, ..ddl }, warnings, &mut Vec::new())?.main))
 }
@@ -60,7 +60,7 @@ pub(crate) fn redefine(
     warnings: &mut BTreeSet<String>,
     name: &str,
     column: &Column,
-) -> Result<String, Refusal> {
+) -> Result<String, TranslationRefusal> {
     let definition = print::column(&Column { left_out: false, charset_guessed: false, ..column.clone() });
     extra_clause(ddl, warnings, &format!("CHANGE {} {definition}", quote_identifier(name)))
 }
@@ -73,7 +73,7 @@ struct ClauseRewrite<'a> {
 }
 
 impl ClauseRewrite<'_> {
-    fn clauses(&mut self) -> Result<Clauses, Refusal> {
+    fn clauses(&mut self) -> Result<Clauses, TranslationRefusal> {
         let all = self.ddl.piece.clauses();
         self.rewrite
             .table_options(all.iter().filter(|it| matches!(it.change, Change::Options(_))).map(|it| it.run.clone()))?;
@@ -87,7 +87,7 @@ impl ClauseRewrite<'_> {
     }
 
     /// MySQL takes a dropped column out of a unique key. MariaDB refuses that, so there the key is dropped and added.
-    fn shrunk_unique_keys(&mut self) -> Result<Vec<String>, Refusal> {
+    fn shrunk_unique_keys(&mut self) -> Result<Vec<String>, TranslationRefusal> {
         let applies =
             self.ddl.servers.is_to_mariadb() && self.ddl.servers.source.product != self.ddl.servers.target.product;
         let (Some(before), Some(after), true) = (self.ddl.before, self.ddl.after, applies) else {
@@ -113,7 +113,7 @@ impl ClauseRewrite<'_> {
     }
 
     /// Edits a clause, and adds the further clauses that it needs.
-    fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), Refusal> {
+    fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), TranslationRefusal> {
         let (servers, run) = (self.ddl.servers, clause.run.clone());
         // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would reject or execute
         // differently; the last arm changes nothing. `missing_kind` identifies indexes that were never created in the
@@ -255,7 +255,7 @@ impl ClauseRewrite<'_> {
         }
     }
 
-    fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), Refusal> {
+    fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), TranslationRefusal> {
         self.rewrite.column(def, None)?;
         self.separate_constraints(def, out);
         // TiDB cannot add a STORED generated column to an existing table.
@@ -271,11 +271,11 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), Refusal> {
+    fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), TranslationRefusal> {
         let old = self.ddl.before.and_then(|table| table.column(old)).map(|(_, column)| column);
         // For example, UUID to BINARY(16): a target that stores UUIDs as CHAR(36) would get every value wrong.
         if let Some(old) = old.filter(|old| self.ddl.cannot_convert_any(old, &def.column)) {
-            return Err(Refusal::Unsupported(self.ddl.cannot_convert(&old.name)));
+            return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
         self.rewrite.column(def, old)?;
         self.rewrite.column_default(def);
@@ -301,7 +301,7 @@ impl ClauseRewrite<'_> {
         }
     }
 
-    fn add_constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), Refusal> {
+    fn add_constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), TranslationRefusal> {
         self.rewrite.constraint(constraint, run.start + 1..run.end)?;
         if self.rewrite.editor.text(run.start + 1..run.end).is_empty() {
             self.rewrite.editor.remove(run);
@@ -310,7 +310,7 @@ impl ClauseRewrite<'_> {
     }
 
     /// Translates `ALTER c SET DEFAULT value`. If the target does not support the value, the old default is removed.
-    fn set_default(&mut self, name: &str, run: Range<usize>) -> Result<(), Refusal> {
+    fn set_default(&mut self, name: &str, run: Range<usize>) -> Result<(), TranslationRefusal> {
         let Some(set) = self.rewrite.editor.find(run.clone(), &["SET"]) else { return Ok(()) };
         let column = self.ddl.column_after(name);
         let data_type = column.map(|column| self.ddl.mapping.type_in_target(self.ddl.after, column));
@@ -377,9 +377,9 @@ impl ClauseRewrite<'_> {
         said: (Option<&str>, Option<&str>),
         run: Range<usize>,
         out: &mut Clauses,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), TranslationRefusal> {
         if let Some((old, _)) = self.ddl.kept_columns().find(|(old, new)| self.ddl.cannot_convert_any(old, new)) {
-            return Err(Refusal::Unsupported(self.ddl.cannot_convert(&old.name)));
+            return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         if let Some(collation) = self.rewrite.collation_to_write(said, old.as_deref())? {
@@ -415,7 +415,7 @@ impl ClauseRewrite<'_> {
     }
 
     /// The clauses that give the table and each text column its own collation again.
-    fn restore_collations(&mut self) -> Result<String, Refusal> {
+    fn restore_collations(&mut self) -> Result<String, TranslationRefusal> {
         let mut clauses = Vec::new();
         for column in self.ddl.after.into_iter().flat_map(|table| &table.columns) {
             if let Some(own) = self.ddl.collation_after(column) {
@@ -434,7 +434,7 @@ impl ClauseRewrite<'_> {
     }
 
     /// The clauses that change all JSON columns of the table to the type `to`.
-    fn retype_json(&mut self, table: Option<&Table>, to: &DataType) -> Result<Option<String>, Refusal> {
+    fn retype_json(&mut self, table: Option<&Table>, to: &DataType) -> Result<Option<String>, TranslationRefusal> {
         let mut clauses = Vec::new();
         for column in table.iter().flat_map(|table| &table.columns).filter(|it| it.data_type == DataType::Json) {
             clauses.push(redefine(

@@ -10,12 +10,12 @@ use dm_ddl::table::{Column, DataType, print};
 use super::Rewrite;
 use crate::collation::describe;
 use crate::expression::mentions;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 use crate::text::write_collation;
 
 impl Rewrite<'_> {
     /// `old`: the column that the definition replaces.
-    pub(super) fn column(&mut self, def: &ColumnDef, old: Option<&Column>) -> Result<(), Refusal> {
+    pub(super) fn column(&mut self, def: &ColumnDef, old: Option<&Column>) -> Result<(), TranslationRefusal> {
         // `resolve` yields the column as the source stores it in this table, which may differ from what is written.
         let column = self.ddl.after.and_then(|table| table.resolve(def).ok()).unwrap_or_else(|| def.column.clone());
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &column);
@@ -66,7 +66,7 @@ impl Rewrite<'_> {
 
     /// Translates the attribute in the token range `run`, by its first keyword. The first arms rewrite it and return;
     /// the others decide whether it is removed, with a warning.
-    fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), Refusal> {
+    fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), TranslationRefusal> {
         let (servers, column) = (self.ddl.servers, &def.column);
         let word = self.editor.word(run.start);
         let is_left_out = match word.as_str() {

@@ -7,10 +7,10 @@ use dm_ddl::statement::Database;
 
 use super::Rewrite;
 use crate::collation::charset_clause;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 
 impl Rewrite<'_> {
-    pub(crate) fn create_table(&mut self, create: &CreateTable) -> Result<String, Refusal> {
+    pub(crate) fn create_table(&mut self, create: &CreateTable) -> Result<String, TranslationRefusal> {
         let mut is_first = true;
         for (element, run) in create.elements.iter().zip(&create.element_runs) {
             match element {
@@ -37,7 +37,7 @@ impl Rewrite<'_> {
     }
 
     /// The translated CREATE or ALTER DATABASE; `None` if no option of an ALTER remains.
-    pub(crate) fn database(&mut self, database: &Database) -> Result<Option<String>, Refusal> {
+    pub(crate) fn database(&mut self, database: &Database) -> Result<Option<String>, TranslationRefusal> {
         let first = self.editor.position_after(database.name_span);
         let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;
         let mut start = first;

@@ -17,7 +17,7 @@ use dm_model::name::quote_identifier;
 use super::Rewrite;
 use crate::expression::functions;
 use crate::mapping::implicit_default;
-use crate::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
+use crate::refusal::{DEFAULT_VALUES, TranslationRefusal, Unsupported};
 
 const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
 const ONLY_IN_MYSQL: [&str; 2] = ["uuid_to_bin", "bin_to_uuid"];
@@ -50,7 +50,7 @@ impl Rewrite<'_> {
 
     /// Translates the default of an added column. If the target does not accept it for this type, returns the MODIFY
     /// that has to follow the ADD. Fails for an unsupported expression, because existing rows need its value.
-    pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, Refusal> {
+    pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, TranslationRefusal> {
         let column = &def.column;
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);
         let Some(value) = self.column_default(def) else {
@@ -63,7 +63,7 @@ impl Rewrite<'_> {
             _ if self.is_literal(value.clone()) => self.editor.original(value.clone()),
             _ => {
                 let what = format!("fill the new column `{}` with its default expression", column.name);
-                return Err(Refusal::Unsupported(Unsupported::cannot(
+                return Err(TranslationRefusal::Unsupported(Unsupported::cannot(
                     self.ddl.servers.target.product,
                     &what,
                     DEFAULT_VALUES,

@@ -9,10 +9,10 @@ use dm_ddl::lexer::TokenKind;
 use dm_ddl::table::standard_name;
 
 use super::Rewrite;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 
 impl Rewrite<'_> {
-    pub(super) fn expression(&mut self, run: Range<usize>) -> Result<(), Refusal> {
+    pub(super) fn expression(&mut self, run: Range<usize>) -> Result<(), TranslationRefusal> {
         for at in run {
             let next = standard_name(&self.editor.word(at + 1));
             let introducer = self.editor.raw(at).strip_prefix('_').map(standard_name);

@@ -13,13 +13,13 @@ use dm_model::Flavor;
 use dm_model::name::quote_identifier;
 
 use super::Rewrite;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 
 /// Older versions parse and ignore CHECK constraints, so their rows may violate them.
 const FIRST_MYSQL_WITH_CHECKS: u32 = 80_016;
 
 impl<'a> Rewrite<'a> {
-    pub(super) fn constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), Refusal> {
+    pub(super) fn constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), TranslationRefusal> {
         match constraint {
             Constraint::Index(def) => return self.key(&def.index, run),
             Constraint::Check { .. } => return self.check(run),
@@ -35,7 +35,7 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), Refusal> {
+    pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), TranslationRefusal> {
         // MariaDB has no ENFORCED keyword.
         let has_enforced = self.ddl.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
         let context = self.ddl.piece.statement().context();
@@ -56,7 +56,7 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    fn key(&mut self, index: &Index, run: Range<usize>) -> Result<(), Refusal> {
+    fn key(&mut self, index: &Index, run: Range<usize>) -> Result<(), TranslationRefusal> {
         let name = self.name_in_source(index);
         if let Some(kind) = self.ddl.mapping.missing_kind(index) {
             self.warn(format!("{kind} are left out"));

@@ -8,7 +8,7 @@ use dm_ddl::create_table::TableOption;
 
 use super::Rewrite;
 use crate::collation::charset_clause;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 
 /// Options that need files, encryption keys or plugins of the source's machine. The target decides itself how it stores
 /// a table.
@@ -48,7 +48,10 @@ const TUNING: [&str; 12] = [
 impl Rewrite<'_> {
     /// Translates all options of a statement at once, because its charset and its collation may be in different
     /// clauses.
-    pub(super) fn table_options(&mut self, lists: impl Iterator<Item = Range<usize>>) -> Result<(), Refusal> {
+    pub(super) fn table_options(
+        &mut self,
+        lists: impl Iterator<Item = Range<usize>>,
+    ) -> Result<(), TranslationRefusal> {
         let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
         // Each list and each run is a range of tokens. Charset and collation options are collected in `runs`, to be
         // replaced together; other options are handled at once.

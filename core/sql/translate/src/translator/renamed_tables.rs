@@ -13,7 +13,7 @@ use dm_model::name::quote_identifier;
 
 use super::{Step, Translator};
 use crate::alter::steps::one_by_one;
-use crate::refusal::Refusal;
+use crate::refusal::TranslationRefusal;
 
 const MAX_NAME_CHARS: usize = 64;
 
@@ -33,7 +33,7 @@ impl Translator {
     ///
     /// # Errors
     /// As [`parse`](dm_ddl::parse); it does not fail for table definitions that were parsed before.
-    pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, Refusal> {
+    pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, TranslationRefusal> {
         let mut pending = Vec::new();
         // Derive each key's present name in the target (`there`): undo the source's rename, then apply the target's.
         for table in tables {

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Capabilities, RenamedTable};
 
 /// From MariaDB to a TiDB with few collations and no features.
-fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
+fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal> {
     let charsets = [("latin1", "swedish"), ("latin2", "general"), ("utf16", "general")];
     let charsets = charsets.map(|(name, rules)| (name.to_owned(), format!("{name}_{rules}_ci"))).into();
     let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
@@ -38,7 +38,7 @@ fn what_would_give_other_rows_is_refused() {
         ("(s CHAR(3))", "ALTER TABLE t ADD w INT DEFAULT (1 + 1), MODIFY s INT"),
     ] {
         let reason = match translate(columns, sql) {
-            Err(Refusal::Unsupported(reason)) => reason,
+            Err(TranslationRefusal::Unsupported(reason)) => reason,
             Ok(Translation { steps, .. }) if steps[0].piece.statement().queried_table().is_some() => {
                 steps[0].if_unsupported.clone().unwrap()
             }
@@ -352,7 +352,7 @@ fn engines_that_store_rows_elsewhere_are_refused_in_every_spelling() {
         "ALTER TABLE d.change ENGINE=MRG_MyISAM",
         "ALTER TABLE t UNION=(o.s)",
     ] {
-        assert!(matches!(translate("(a INT)", sql), Err(Refusal::Engine { .. })), "{sql}");
+        assert!(matches!(translate("(a INT)", sql), Err(TranslationRefusal::Engine { .. })), "{sql}");
     }
     for sql in [
         "ALTER TABLE t CHANGE engine spider INT",

@@ -7,7 +7,7 @@ use dm_state::{
     ClientId, Rejection, Reply,
     record::{
         Chunks, ClusterRecord, ConfigText, DesiredStage, Master, Operator, OperatorId, OwnershipRecord, Placement,
-        ReportedProgress, Session, Source, Subtask, Task, WatermarkRecord, Worker,
+        ReportedProgress, Source, Subtask, Task, WatermarkRecord, Worker, WorkerSession,
     },
     reply::{Expired, Grant, Opened, TaskCreated},
     state::{ClientRequests, MetaValue, Parts},
@@ -57,7 +57,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
             session: Some(session),
             drained: true,
         }],
-        sessions: vec![Session {
+        sessions: vec![WorkerSession {
             id: session,
             worker: worker(1),
             instance_uuid: text(),

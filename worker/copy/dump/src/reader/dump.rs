@@ -8,7 +8,7 @@ use std::{
 
 use dm_config::{SubtaskConfig, storage::Address};
 use dm_dumpfile::{
-    Contents, Limits, Options, Problem, Scope,
+    Contents, FileDefect, Limits, Options, Scope,
     listing::{Compression, Listing, database_of, may_be_empty},
     metadata::Metadata,
 };
@@ -111,9 +111,9 @@ impl Dump {
         let (file, mut bytes) = (self.files.open(name, 0).await?, Vec::new());
         let max_bytes = self.options.limits.metadata_bytes;
         let read = blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes)).await?;
-        let bytes = read.map_err(|it| Problem::Read(it).at(name, 0))?;
+        let bytes = read.map_err(|it| FileDefect::Read(it).at(name, 0))?;
         if bytes.len() as u64 > max_bytes {
-            return Err(Problem::TooLong(max_bytes).at(name, 0).into());
+            return Err(FileDefect::TooLong(max_bytes).at(name, 0).into());
         }
         Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
     }
@@ -127,7 +127,7 @@ impl Dump {
         survey.has_all_tables = true;
         let mut jobs = Vec::new();
         for (key, file) in &self.listing.data {
-            let prefix = self.listing.table_of(key).ok_or_else(|| Problem::NoDefinition.at(file, 0))?;
+            let prefix = self.listing.table_of(key).ok_or_else(|| FileDefect::NoDefinition.at(file, 0))?;
             let Some(name) = tables.get(prefix) else { continue };
             let table = survey.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
             let scope = Scope { database: Some(name.schema.clone()), table, may_be_empty: may_be_empty(key, prefix) };
@@ -145,7 +145,7 @@ impl Dump {
         options: &Options,
         survey: &mut Survey,
     ) -> Result<BTreeMap<String, TableName>, Error> {
-        const NO_CREATE: Problem = Problem::Truncated("its CREATE statement");
+        const NO_CREATE: FileDefect = FileDefect::Truncated("its CREATE statement");
         let (mut databases, mut tables) = (BTreeMap::new(), BTreeMap::new());
         let jobs = self.listing.databases.iter().map(|file| Job::new(file, Scope::default())).collect();
         let on_database = |prefix, found: &Contents| {
@@ -173,7 +173,7 @@ impl Dump {
         jobs: Vec<Job>,
         options: &Options,
         survey: &mut Survey,
-        mut inspect: impl FnMut(String, &Contents) -> Result<(), Problem>,
+        mut inspect: impl FnMut(String, &Contents) -> Result<(), FileDefect>,
     ) -> Result<(), Error> {
         let mut scans = stream::iter(jobs).map(|job| self.scan(job, options.clone())).buffer_unordered(self.n_threads);
         while let Some(scanned) = scans.next().await {

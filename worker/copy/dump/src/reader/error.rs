@@ -1,6 +1,6 @@
 //! Why a dump cannot be loaded.
 
-use dm_dumpfile::Problem;
+use dm_dumpfile::FileDefect;
 use dm_model::{
     Flavor, TableName,
     error::{Class, Code, Coded, Level, Retry, Scope},
@@ -109,9 +109,9 @@ impl From<dm_dumpfile::Error> for Error {
     /// Unwraps an error of the reader that has passed through the decompressor and the parser.
     fn from(error: dm_dumpfile::Error) -> Self {
         match error.problem {
-            Problem::Read(cause) => {
-                cause.downcast().unwrap_or_else(|cause| Self::File(Problem::Read(cause).at(&error.file, error.offset)))
-            }
+            FileDefect::Read(cause) => cause
+                .downcast()
+                .unwrap_or_else(|cause| Self::File(FileDefect::Read(cause).at(&error.file, error.offset))),
             _ => Self::File(error),
         }
     }

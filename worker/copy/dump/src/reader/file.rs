@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use dm_dumpfile::{Problem, listing::Compression};
+use dm_dumpfile::{FileDefect, listing::Compression};
 use dm_storage::{Bytes, Storage};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -44,7 +44,7 @@ impl Files {
             Compression::None => Box::new(blocks),
             // The constructor reads the header.
             Compression::Gzip => Box::new(blocking(|| flate2::read::MultiGzDecoder::new(blocks)).await?),
-            Compression::Zstd => Box::new(zstd::Decoder::new(blocks).map_err(|it| Problem::Read(it).at(name, 0))?),
+            Compression::Zstd => Box::new(zstd::Decoder::new(blocks).map_err(|it| FileDefect::Read(it).at(name, 0))?),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use dm_dumpfile::{Problem, Segment, listing::Compression};
+use dm_dumpfile::{FileDefect, Segment, listing::Compression};
 use dm_storage::Storage;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -48,7 +48,7 @@ impl SegmentReader {
             let mut bytes = Vec::new();
             file.by_ref().take(size_bytes).read_to_end(&mut bytes)?;
             let is_unchanged = bytes.len() as u64 == size_bytes && crc32fast::hash(&bytes) == crc32;
-            if is_unchanged { Ok((file, bytes)) } else { Err(Problem::Changed) }
+            if is_unchanged { Ok((file, bytes)) } else { Err(FileDefect::Changed) }
         });
         let (file, bytes) = read.await?.map_err(|problem| problem.at(&segment.file, offset))?;
         self.open = Some((file, offset + size_bytes));

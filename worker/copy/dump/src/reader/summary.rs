@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, storage::Address};
-use dm_dumpfile::{Limits, Problem};
+use dm_dumpfile::{FileDefect, Limits};
 use dm_model::{
     Flavor, TableName,
     dump::{Notice, Summary},
@@ -24,7 +24,7 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     let is_folder = matches!(subtask.load.address(), Ok(Address::Folder(_)));
     match read(subtask, &mut survey).await {
         Ok(()) => {}
-        Err(Error::Interrupted | Error::File(dm_dumpfile::Error { problem: Problem::TooLong(_), .. })) => {
+        Err(Error::Interrupted | Error::File(dm_dumpfile::Error { problem: FileDefect::TooLong(_), .. })) => {
             let text = "the dump or one of its rows is large, so the precheck has read only a part of it";
             summary.notices.push(notice((text, WORKER_CHECKS), []));
         }

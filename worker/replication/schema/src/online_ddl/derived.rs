@@ -8,7 +8,7 @@ use dm_ddl::{
 };
 use dm_model::{TableName, name::quote_identifier};
 
-use super::problem::Problem;
+use super::problem::SwapProblem;
 
 /// The definitions of the real table that were looked up in the source and the target.
 #[derive(Debug)]
@@ -23,25 +23,25 @@ pub struct SwapTableDefs {
 
 impl SwapTableDefs {
     /// The parsed ALTER that turns `before`, the tracked definition of `real`, into `after`: from `(a INT)` and
-    /// `(a INT, b INT)`, it adds `b`. A `Problem` leaves the decision to an operator.
+    /// `(a INT, b INT)`, it adds `b`. A `SwapProblem` leaves the decision to an operator.
     pub(super) fn pieces(
         &self,
         real: &TableName,
         before: Option<&Table>,
         context: &ParseContext,
-    ) -> Result<Vec<Piece>, Problem> {
-        let after = self.after.as_ref().ok_or(Problem::ChangedAgain)?;
-        let clauses = before.or(self.target.as_ref()).ok_or(Problem::NoOriginal)?.clauses_to(after)?;
+    ) -> Result<Vec<Piece>, SwapProblem> {
+        let after = self.after.as_ref().ok_or(SwapProblem::ChangedAgain)?;
+        let clauses = before.or(self.target.as_ref()).ok_or(SwapProblem::NoOriginal)?.clauses_to(after)?;
         // A swap without a schema change may have served to replace the rows, which the target has not received.
         if clauses.is_empty() {
-            return Err(Problem::NoChange);
+            return Err(SwapProblem::NoChange);
         }
         // A comparison with the target allows only ADD clauses, because the target may differ on purpose. They must
         // also run as one statement: after a crash between two, the next owner would derive fewer clauses and skip the
         // wrong ones.
         let is_safe = clauses.iter().all(|clause| clause.starts_with("ADD ")) && (!self.is_split || clauses.len() == 1);
         if before.is_none() && !is_safe {
-            return Err(Problem::Unsure { clauses: clauses.join(", ") });
+            return Err(SwapProblem::Unsure { clauses: clauses.join(", ") });
         }
         alter(real, &with_explicit_keys(before, after, clauses), context)
     }
@@ -58,12 +58,12 @@ pub(super) fn with_explicit_keys(before: Option<&Table>, ghost: &Table, clauses:
 }
 
 /// One ALTER TABLE with clauses of [`Table::clauses_to`]; nothing if there are none.
-pub(super) fn alter(table: &TableName, clauses: &[String], context: &ParseContext) -> Result<Vec<Piece>, Problem> {
+pub(super) fn alter(table: &TableName, clauses: &[String], context: &ParseContext) -> Result<Vec<Piece>, SwapProblem> {
     parse(&format!("ALTER TABLE {table} {}", clauses.join(", ")), SqlMode::default(), context)
 }
 
 /// Parses SQL that will run in the swap's session. Fails if that session's `sql_mode` may change its meaning.
-pub(super) fn parse(sql: &str, written_for: SqlMode, swap: &ParseContext) -> Result<Vec<Piece>, Problem> {
+pub(super) fn parse(sql: &str, written_for: SqlMode, swap: &ParseContext) -> Result<Vec<Piece>, SwapProblem> {
     // Each mode, with the text whose meaning it changes.
     let concerned = [
         (SqlMode::ANSI_QUOTES, "\""),
@@ -73,7 +73,7 @@ pub(super) fn parse(sql: &str, written_for: SqlMode, swap: &ParseContext) -> Res
     ];
     let differs = |mode| written_for.contains(mode) != swap.sql_mode.contains(mode);
     if concerned.into_iter().any(|(mode, text)| differs(mode) && sql.to_lowercase().contains(text)) {
-        return Err(Problem::OtherMode { sql: sql.to_owned() });
+        return Err(SwapProblem::OtherMode { sql: sql.to_owned() });
     }
     Ok(dm_ddl::pieces(sql, swap, "")?)
 }

@@ -11,7 +11,7 @@ use dm_ddl::{
     table::{Column, Table},
 };
 
-use super::problem::Problem;
+use super::problem::SwapProblem;
 
 /// Functions whose result depends on when they are called.
 const VOLATILE: [&str; 24] = [
@@ -42,7 +42,7 @@ const VOLATILE: [&str; 24] = [
 ];
 
 /// Fails if `pieces`, the tool's DDL, could give the target different values. Called at the tool's final RENAME.
-pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
+pub(super) fn check(pieces: &[Piece]) -> Result<(), SwapProblem> {
     let is_dropped = |column: &Column| {
         let mut all = pieces.iter().flat_map(changes);
         all.any(|change| matches!(change, Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(&column.name)))
@@ -58,7 +58,7 @@ pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
         } else {
             continue;
         };
-        return Err(Problem::OtherValues { why, sql: piece.text().to_owned() });
+        return Err(SwapProblem::OtherValues { why, sql: piece.text().to_owned() });
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use dm_ddl::table::AmbiguousColumns;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum SwapProblem {
     #[error(
         "the rows of the new table were not replicated, and no table of this name was renamed to a name that \
          `trash-table-rules` match"

@@ -10,35 +10,35 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use super::{derived, equivalence::changes, problem::Problem};
+use super::{derived, equivalence::changes, problem::SwapProblem};
 use crate::tool_table::GhostDdl;
 
 /// `statements` begin with the CREATE TABLE. `before` is the real table's definition, if it is known.
 ///
-/// Called at the RENAME that puts the ghost in place of the real table. Returns the pieces of the DDL, or a `Problem`
+/// Called at the RENAME that puts the ghost in place of the real table. Returns the pieces of the DDL, or a `SwapProblem`
 /// that leaves the decision to an operator.
 pub(super) fn pieces(
     statements: &[GhostDdl],
     real: &TableName,
     before: Option<&Table>,
     context: &ParseContext,
-) -> Result<Vec<Piece>, Problem> {
+) -> Result<Vec<Piece>, SwapProblem> {
     let mut saved = Vec::new();
     for GhostDdl { sql, sql_mode } in statements {
         for piece in derived::parse(sql, SqlMode(*sql_mode), context)? {
             saved.push(piece.with_target(real)?);
         }
     }
-    let [create, first, later @ ..] = saved.as_slice() else { return Err(Problem::NoChange) };
+    let [create, first, later @ ..] = saved.as_slice() else { return Err(SwapProblem::NoChange) };
     // The ALTERs apply to the real table only if the ghost began as its copy: by `CREATE TABLE _t_gho LIKE t`, or by a
     // full CREATE TABLE with the same columns.
     let mut pieces = match (create.tables().find(|(role, _)| *role == TableRole::LikeSource), before) {
         (Some((_, model)), _) if model == *real => Vec::new(),
-        (Some(_), _) => return Err(Problem::NoCopy),
+        (Some(_), _) => return Err(SwapProblem::NoCopy),
         (None, Some(before)) => renamed_foreign_keys(create, real, before, context)?,
         (None, None) => match saved.iter().find(|piece| changes(piece).any(drops_constraint)) {
             // The tool renamed the ghost's foreign keys, so the dropped key has a different name in the target.
-            Some(piece) => return Err(Problem::Unsure { clauses: piece.text().to_owned() }),
+            Some(piece) => return Err(SwapProblem::Unsure { clauses: piece.text().to_owned() }),
             None => Vec::new(),
         },
     };
@@ -55,11 +55,11 @@ fn renamed_foreign_keys(
     real: &TableName,
     before: &Table,
     context: &ParseContext,
-) -> Result<Vec<Piece>, Problem> {
+) -> Result<Vec<Piece>, SwapProblem> {
     let (_, _, ghost) = parse_create(create.text(), context.sql_mode)?;
     let names = |table: &Table| table.columns.iter().map(|column| column.name.to_lowercase()).collect::<Vec<_>>();
     if names(&ghost) != names(before) {
-        return Err(Problem::NoCopy);
+        return Err(SwapProblem::NoCopy);
     }
     let clauses = before.clauses_to(&Table { foreign_keys: ghost.foreign_keys.clone(), ..before.clone() })?;
     // A full CREATE TABLE also turns the indexes that the server created for foreign keys into explicit ones.

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     engine::{Config, Error, read::Part},
-    statement_format::Refusal,
+    statement_format::StatementFormatRefusal,
     stream::Stream,
     tables::{catalog::Catalog, sharing::Sharing},
 };
@@ -122,7 +122,7 @@ impl DdlPlanner<'_> {
                 && let Some(table) = statement.tables.first().map(|it| it.qualified(&event.text.schema))
                 && self.config.block_allow.allows_table(&table)
             {
-                return Err(Error::StatementFormat(Refusal::Changes { table }));
+                return Err(Error::StatementFormat(StatementFormatRefusal::Changes { table }));
             }
         }
         // CREATE TABLE IF NOT EXISTS had no effect, because a view has that name.

@@ -7,7 +7,7 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Programs, Session, Standby, Step};
+use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Programs, SessionTracker, Standby, Step};
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
@@ -18,7 +18,7 @@ pub fn run(input: &[u8]) {
 
 fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
     let capabilities = u32::from(input.starts_with(b"\n")) << 24;
-    let (mut session, mut standby) = (Session::new(capabilities, Dialect::MariaDb, None), Standby::new(Dialect::MySql));
+    let (mut session, mut standby) = (SessionTracker::new(capabilities, Dialect::MariaDb, None), Standby::new(Dialect::MySql));
     let (mut server, mut programs, mut output) = (Server::default(), Programs::default(), Vec::new());
     server.has_eof_packets = capabilities == 0;
     for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32) {

@@ -16,10 +16,10 @@ use dm_model::Product;
 use super::ClauseRewrite;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::expression::{mentions, text_before};
-use crate::refusal::{Refusal, Unsupported};
+use crate::refusal::{TranslationRefusal, Unsupported};
 
 impl ClauseRewrite<'_> {
-    pub(super) fn partitions(&mut self, change: &PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
+    pub(super) fn partitions(&mut self, change: &PartitionChange, run: Range<usize>) -> Result<(), TranslationRefusal> {
         self.rewrite.partition_options(run.clone());
         // TRUNCATE PARTITION ALL removes every row, wherever it is stored.
         if let Some(table) =
@@ -31,7 +31,7 @@ impl ClauseRewrite<'_> {
                 Unsupported::cannot(self.ddl.servers.target.product, &what, "partitioned-table/#partitioning-types");
             // EXCHANGE also brings in another table's rows, so an empty table does not make it safe.
             if matches!(change, PartitionChange::Exchange { .. }) {
-                return Err(Refusal::Unsupported(reason));
+                return Err(TranslationRefusal::Unsupported(reason));
             }
             self.doubts.push(Doubt { reason, stops_if: StopsIf::HasRows });
         }
