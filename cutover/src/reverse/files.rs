@@ -3,11 +3,11 @@
 use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, secret};
 use dm_cutover_machine::plan::ReverseTask;
 use dm_cutover_rules::{
-    inverse::{Inverse, escape},
+    inverse::Inverse,
     rollback_plan::{HEADER, reverse_name, reverse_source_id},
 };
 use dm_model::{Location, SourceId};
-use dm_rules::CaseSensitivity;
+use dm_rules::{CaseSensitivity, pattern::escape};
 use serde_json::{Map, Value, json};
 
 /// The file that starts `task` at `start`, a position in the target's binlog.
