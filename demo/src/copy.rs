@@ -6,8 +6,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use dm_model::human;
 use dm_tests::wait;
-use indicatif::HumanCount;
 
 use super::{
     console::Console,
@@ -47,5 +47,5 @@ fn progress(subtask: &Subtask) -> String {
         return format!("{source} is copied");
     }
     let n_filled = usize::try_from(n_loaded * BAR_WIDTH as u64 / n_to_load.max(n_loaded).max(&1)).unwrap_or(BAR_WIDTH);
-    format!("{source} {:░<BAR_WIDTH$} {} rows", "█".repeat(n_filled), HumanCount(*n_loaded))
+    format!("{source} {:░<BAR_WIDTH$} {} rows", "█".repeat(n_filled), human::count(*n_loaded))
 }

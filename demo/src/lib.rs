@@ -23,8 +23,8 @@ pub mod writer;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dm_model::human;
 use dm_tests::binlog_text::ProofResult;
-use indicatif::HumanCount;
 
 use self::{
     console::Console,
@@ -77,7 +77,7 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
 
     console.status("DM validates every row of the sources and the target");
     let found = validation::run(env).await?;
-    console.line(format!("Compared {} rows, column by column.", HumanCount(found.n_rows)));
+    console.line(format!("Compared {} rows, column by column.", human::count(found.n_rows)));
 
     let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };
     let moved = cutover::run(env, console).await?;
@@ -94,7 +94,7 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
 
 async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> Result<()> {
     console.status("filling the source tables");
-    let n_rows = HumanCount(env.fill(options.n_shard_rows).await?);
+    let n_rows = human::count(env.fill(options.n_shard_rows).await?);
     console.line(format!(
         "Two source servers hold {n_rows} rows: a shop's orders, split into 8 tables (shards),\n\
          and an event log without a primary key. The target server is empty."
@@ -142,7 +142,7 @@ async fn copy_shards(env: &mut Environment, console: &Console) -> Result<()> {
     console.line("The checks passed. DM copies the existing rows.");
     faults::transfer_leader(env, console).await?;
     copy::wait_done(env, console).await?;
-    let n_rows = HumanCount(env.count_target().await?);
+    let n_rows = human::count(env.count_target().await?);
     console.line(format!("The target has {n_rows} rows. DM now replicates each new change."));
     Ok(())
 }
@@ -172,7 +172,7 @@ async fn prove(env: &Environment, console: &Console) -> Result<ProofResult> {
     console.step("Trace every change through the binlogs of all three servers");
     console.status("reading the binlogs with mariadb-binlog; a million rows take some minutes");
     let proof = env.prove().await?;
-    let (n_copied, n_changes) = (HumanCount(proof.n_copied), HumanCount(proof.n_changes));
+    let (n_copied, n_changes) = (human::count(proof.n_copied), human::count(proof.n_changes));
     console.line(format!("Traced {n_copied} copied rows and {n_changes} row changes."));
     Ok(proof)
 }

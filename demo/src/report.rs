@@ -2,8 +2,8 @@
 
 use std::{fmt, time::Duration};
 
+use dm_model::human;
 use dm_tests::binlog_text::ProofResult;
-use indicatif::HumanCount;
 
 use super::{
     faults::Outages,
@@ -54,7 +54,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { written, outages, found, proof, moved } = self;
         writeln!(f, "{}", found.text)?;
-        let n_changed = HumanCount(written.n_rows);
+        let n_changed = human::count(written.n_rows);
         let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
         writeln!(f, "DM merged 8 shards while the application made {n_changed} row changes and 3 schema changes.")?;
         writeln!(f, "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s.")?;
@@ -65,7 +65,7 @@ impl fmt::Display for Report {
             Some(proof) => writeln!(f, "The binlogs show: {proof}")?,
             None => {}
         }
-        let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| HumanCount(tickets.len() as u64));
+        let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
         writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server:")?;
         writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
         moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;

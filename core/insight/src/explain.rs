@@ -11,7 +11,7 @@ mod throttled;
 
 use std::time::Duration;
 
-use dm_model::{TableName, error::Report};
+use dm_model::{TableName, error::Report, human::duration};
 
 pub use self::{
     bottleneck::{Bottleneck, Cause, Component, NextCommand},
@@ -19,7 +19,6 @@ pub use self::{
     indexes::IndexBuild,
     replication::{DetachedGroup, Replication},
 };
-use crate::text::duration;
 
 /// What is known about a subtask.
 #[derive(Debug, Clone)]

@@ -19,12 +19,3 @@ pub use self::{
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
-
-fn duration_text(duration: Duration) -> String {
-    match duration.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        3_600 => "1 h".to_owned(),
-        seconds @ 259_200.. => format!("{} days", seconds / DAY.as_secs()),
-        _ => crate::text::duration(duration),
-    }
-}

@@ -1,15 +1,4 @@
-//! Formats durations and names for sentences.
-
-use std::time::Duration;
-
-pub(crate) fn duration(duration: Duration) -> String {
-    match duration.as_secs() {
-        0..2 => format!("{} ms", duration.as_millis()),
-        seconds @ 2..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
-    }
-}
+//! Shortens and hashes the texts of statements and errors.
 
 pub(crate) fn truncated(text: &str, max_chars: usize) -> String {
     text.char_indices().nth(max_chars).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))

@@ -2,6 +2,8 @@
 
 use std::{fmt, time::Duration};
 
+use dm_model::human;
+
 /// One limit that is turned on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gauge {
@@ -57,11 +59,10 @@ impl Measure {
 
     fn format(&self, value: u64) -> String {
         match self {
-            Self::Rows(_) => format!("{value} rows/s"),
-            Self::Bytes(_) if value >= 1 << 20 => format!("{:.1} MiB/s", value as f64 / f64::from(1 << 20)),
-            Self::Bytes(_) => format!("{:.1} KiB/s", value as f64 / f64::from(1 << 10)),
+            Self::Rows(_) => format!("{} rows/s", human::count(value)),
+            Self::Bytes(_) => format!("{}/s", human::bytes(value)),
             Self::ThreadsRunning => value.to_string(),
-            Self::ReplicaLag(_) => format!("{value} s"),
+            Self::ReplicaLag(_) => human::seconds(value),
         }
     }
 }

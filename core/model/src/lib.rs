@@ -1,5 +1,5 @@
-//! The types that every other crate uses: names, ids, stages, locations, time, and the meaning of errors for an
-//! operator.
+//! The types that every other crate uses: names, ids, stages, locations, time, the meaning of errors for an
+//! operator, and the formats of numbers for people.
 //!
 //! No I/O, no clock, no randomness. There is no list of errors here: each crate has its own enum and describes its
 //! variants through [`error::Coded`].
@@ -9,6 +9,7 @@ pub mod dump;
 pub mod error;
 pub mod flavor;
 pub mod gtid;
+pub mod human;
 pub mod id;
 pub mod location;
 pub mod name;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_ddl::table::{IndexOn, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, human, name::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
 use crate::{
@@ -17,8 +17,6 @@ use crate::{
 
 pub(super) const NAME: &str = "sharding table key collision checking";
 const N_KEYS: usize = 100;
-/// How many target tables a finding names.
-const N_SHOWN: usize = 3;
 
 pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql::Result<Vec<Finding>> {
     let mut n_shards: BTreeMap<&TableName, usize> = BTreeMap::new();
@@ -50,8 +48,7 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
         by_advice.entry(advice).or_default().push(text);
     }
     let finding = |(advice, keys): (String, Vec<String>)| {
-        let more = keys.len().checked_sub(N_SHOWN).filter(|n| *n > 0).map(|n| format!("{n} more"));
-        let keys = Vec::from_iter(keys.into_iter().take(N_SHOWN).chain(more)).join("; ");
+        let keys = human::short_list_of_clauses(keys);
         Finding::fail(format!(
             "shards have rows with the same key, and the target can keep only one of them: {keys}. To keep both, {advice}"
         ))

@@ -12,6 +12,7 @@ use dm_model::{
     Flavor, SourceId,
     dump::{Notice, Start, Summary},
     error::Report,
+    human,
     name::quote_identifier,
 };
 use dm_mysql::{Connector, Purpose, schema};
@@ -90,7 +91,8 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
             .with_instruction(&report.workaround)
     });
     let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
-        let text = if tables.is_empty() { text.clone() } else { format!("{text}: {}", list(tables)) };
+        let text =
+            if tables.is_empty() { text.clone() } else { format!("{text}: {}", human::first_of(MAX_NAMES, tables)) };
         Finding::warn(text).with_code(FindingCode::DumpNotice).with_instruction(instruction)
     });
     errors.chain(unreachable).chain(notices).collect()
@@ -153,13 +155,16 @@ fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Su
     let names = source.tables.iter().map(|table| &table.name);
     let missing: Vec<_> = names.filter(|name| !dumped.contains(name)).collect();
     (!missing.is_empty()).then(|| {
-        Finding::warn(format!("the task includes source tables that are not in the dump: {}", list(&missing)))
-            .with_code(FindingCode::TablesNotInDump)
-            .with_instruction(format!(
-                "Replication creates those that are newer than the dump. Copy each of the others after the load, with \
+        Finding::warn(format!(
+            "the task includes source tables that are not in the dump: {}",
+            human::first_of(MAX_NAMES, &missing)
+        ))
+        .with_code(FindingCode::TablesNotInDump)
+        .with_instruction(format!(
+            "Replication creates those that are newer than the dump. Copy each of the others after the load, with \
                  `dmctl table copy {} DATABASE.TABLE`.",
-                subtask.id.task
-            ))
+            subtask.id.task
+        ))
     })
 }
 
@@ -174,18 +179,13 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
     (!names.is_empty()).then(|| {
         Finding::warn(format!(
             "the dump has no CREATE DATABASE, so the target's default collation applies to {}",
-            list(&names)
+            human::first_of(MAX_NAMES, &names)
         ))
         .with_code(FindingCode::UnknownCollation)
         .with_instruction(
             "This affects only tables that are created later. Set the source's collation with ALTER DATABASE.",
         )
     })
-}
-
-fn list(names: &[impl ToString]) -> String {
-    let more = (names.len() > MAX_NAMES).then(|| format!("and {} more", names.len() - MAX_NAMES));
-    names.iter().take(MAX_NAMES).map(ToString::to_string).chain(more).collect::<Vec<_>>().join(", ")
 }
 
 fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary: Summary) {

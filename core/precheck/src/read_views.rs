@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
 use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
-use dm_model::{TableName, server::check::full_row_logging};
+use dm_model::{TableName, human::bytes, server::check::full_row_logging};
 use dm_mysql::{Connector, Purpose, Result, privileges::PrivilegeNeed, schema};
 
 use crate::{gather::GatheredSource, verdict::Finding};
@@ -63,19 +63,19 @@ fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Fin
     if let Some(reason) = why_without_rounds {
         let n_bytes = tables.iter().map(|it| it.n_bytes).fold(0, u64::saturating_add);
         let text =
-            format!("one read view stays open until all {} GiB are copied, because {reason}. {COST}", n_bytes >> 30);
+            format!("one read view stays open until all {} are copied, because {reason}. {COST}", bytes(n_bytes));
         let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, or a `read-replica`.";
         return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
     }
     let finding = |CopiedTable { name, n_bytes, one_view }: &CopiedTable| {
-        let (reason, n_gib) = ((*one_view)?, n_bytes >> 30);
+        let (reason, size) = ((*one_view)?, bytes(*n_bytes));
         let fix = match reason {
             OneView::NoKey => "Add a primary key",
             OneView::KeyType => "Give it a primary key of integer, date or VARCHAR columns that are not generated",
             OneView::Cycle => "Remove the cascade from a key of the cycle, and leave `foreign_key_checks` off",
             OneView::CascadingKey => "Change that action to RESTRICT",
         };
-        let text = format!("{name} ({n_gib} GiB) keeps one read view until it is copied, because {reason}. {COST}");
+        let text = format!("{name} ({size}) keeps one read view until it is copied, because {reason}. {COST}");
         Some(Finding::warn(text).with_instruction(format!("{fix}. A `read-replica` spares the primary.")))
     };
     tables.iter().filter(|it| it.n_bytes >= LARGE_BYTES).filter_map(finding).collect()
@@ -99,9 +99,9 @@ mod tests {
         ];
         for (why, n_tables, expected) in [
             (None, 2, None),
-            (None, 3, Some("`s`.`log` (2 GiB)")),
+            (None, 3, Some("`s`.`log` (2.0 GiB)")),
             (Some("of a test"), 1, None),
-            (Some("of a test"), 3, Some("all 11 GiB")),
+            (Some("of a test"), 3, Some("all 11.7 GiB")),
         ] {
             let found = findings(why, &tables[..n_tables]);
             assert_eq!(found.len(), usize::from(expected.is_some()));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dm_model::{SourceId, TableName, UnixMillis};
+use dm_model::{SourceId, TableName, UnixMillis, human};
 use serde::{Deserialize, Serialize};
 
 /// How long a DDL waits for the other shards.
@@ -131,8 +131,7 @@ pub(crate) fn shortened(text: &str) -> String {
 pub(crate) fn some_of(shards: &[Shard]) -> String {
     match shards {
         [] => "the target".to_owned(),
-        [shard] => shard.to_string(),
-        [shard, others @ ..] => format!("{shard} (and {} more)", others.len()),
+        [shard, others @ ..] => human::example(shard, others.len()),
     }
 }
 

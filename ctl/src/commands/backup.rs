@@ -12,8 +12,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use dm_model::human;
 use dm_proto::pb::{BackupChunk, BackupInfo, BackupRequest, BackupResponse};
-use indicatif::HumanBytes;
 use sha2::{Digest, Sha256};
 
 use super::{CommandOutput, connect, rpc};
@@ -32,7 +32,7 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
     let done = format!(
         "Backup written to {} ({}, revision {}). It contains database passwords.",
         args.output.display(),
-        HumanBytes(info.size),
+        human::bytes(info.size),
         info.revision
     );
     let response =

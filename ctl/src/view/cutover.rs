@@ -6,12 +6,11 @@
 mod tests;
 
 use console::Term;
-use dm_model::shell_word;
+use dm_model::{human, shell_word};
 use dm_proto::pb::{
     CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage, CutoverStatus, CutoverStep,
     TableResult, TrafficCommand,
 };
-use indicatif::HumanCount;
 
 use super::layout::{bad, bold, good, list, notable, one_line, page, table, wrap};
 
@@ -120,7 +119,7 @@ impl Page {
     }
 
     fn pause(&self, status: &CutoverStatus) -> String {
-        let (pause, limit) = (duration(status.downtime_ms), duration(status.max_downtime_ms));
+        let (pause, limit) = (human::millis(status.downtime_ms), human::millis(status.max_downtime_ms));
         let pause = match (status.outage_began_at, status.in_outage) {
             (0, _) => None,
             (_, true) => Some(format!("Writes have been paused for {} (limit: {limit}).", bold(&pause))),
@@ -185,17 +184,9 @@ fn coloured(state: &str) -> String {
 }
 
 fn step(step: &CutoverStep) -> [String; 4] {
-    let time = if step.state == "waiting" { String::new() } else { format!("{:>7}", duration(step.duration_ms)) };
+    let time = if step.state == "waiting" { String::new() } else { format!("{:>7}", human::millis(step.duration_ms)) };
     let outage = if step.in_outage { "writes paused" } else { "" };
     [one_line(&step.title), coloured(&one_line(&step.state)), time, outage.to_owned()]
-}
-
-fn duration(ms: u64) -> String {
-    match ms {
-        0..10_000 => format!("{ms} ms"),
-        10_000..600_000 => format!("{} s", ms / 1000),
-        _ => format!("{} min", ms / 60_000),
-    }
 }
 
 /// Each server with its position at the commit point, and what the write block has changed while that is in force.
@@ -230,5 +221,5 @@ fn row(table: &ComparedTable) -> [String; 4] {
         TableResult::NotCompared => notable("not compared"),
     };
     let notes = std::iter::once(&table.msg).chain(&table.notes).filter(|it| !it.is_empty()).map(one_line);
-    [one_line(&table.table), result, HumanCount(table.source_rows).to_string(), notes.collect::<Vec<_>>().join("; ")]
+    [one_line(&table.table), result, human::count(table.source_rows), notes.collect::<Vec<_>>().join("; ")]
 }

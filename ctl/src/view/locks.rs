@@ -1,5 +1,6 @@
 //! The answer of `shard-ddl-lock`: one line for each lock, and below them what each waits for.
 
+use dm_model::human;
 use dm_proto::pb::{DdlLock, MissingSource, ShowDdlLocksResponse};
 
 use super::{
@@ -28,7 +29,7 @@ fn row(lock: &DdlLock) -> [String; 5] {
 fn details(lock: &DdlLock) -> String {
     let mut lines = lock.dd_ls.clone();
     lines.push(notable(&lock.waits_for));
-    lines.extend((!lock.arrived.is_empty()).then(|| format!("arrived: {}", names(&lock.arrived))));
+    lines.extend((!lock.arrived.is_empty()).then(|| format!("arrived: {}", human::first_of(MAX_NAMES, &lock.arrived))));
     lines.extend(lock.missing.iter().map(missing));
     lines.extend(lock.missing.iter().filter(|source| !source.statements.is_empty()).map(|source| {
         format!(
@@ -44,20 +45,17 @@ fn details(lock: &DdlLock) -> String {
 }
 
 fn missing(source: &MissingSource) -> String {
-    let tables = if source.tables.is_empty() { "its list of tables".to_owned() } else { names(&source.tables) };
+    let tables = if source.tables.is_empty() {
+        "its list of tables".to_owned()
+    } else {
+        human::first_of(MAX_NAMES, &source.tables)
+    };
     let mut text = format!("missing on {}: {tables}; {}", source.source, source.stage);
     if !source.syncer_binlog.is_empty() {
         text += &format!(", at {}", source.syncer_binlog);
     }
     if source.seconds_behind_master >= 0 {
-        text += &format!(", {} s behind", source.seconds_behind_master);
+        text += &format!(", {} behind", human::seconds(source.seconds_behind_master));
     }
     text
-}
-
-fn names(all: &[String]) -> String {
-    match all.split_at(all.len().min(MAX_NAMES)) {
-        (shown, []) => shown.join(", "),
-        (shown, rest) => format!("{} and {} more", shown.join(", "), rest.len()),
-    }
 }

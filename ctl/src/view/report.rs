@@ -2,11 +2,11 @@
 //!
 //! Names and keys come from the servers, so every cell is escaped.
 
+use dm_model::human;
 use dm_proto::{
     pb::{ReportedTable, ValidationReportResponse},
     validation::{DIFFERENT, INCOMPLETE, STALE, VALID},
 };
-use indicatif::HumanCount;
 
 use super::{
     error,
@@ -51,7 +51,7 @@ fn subtitle(report: &ValidationReportResponse) -> String {
 }
 
 fn conclusion(report: &ValidationReportResponse) -> String {
-    let n_rows = HumanCount(report.tables.iter().map(|it| it.rows).sum());
+    let n_rows = human::count(report.tables.iter().map(|it| it.rows).sum());
     let n_compared = report.tables.iter().filter(|it| !it.compared_at.is_empty()).count();
     let meaning = match report.verdict.as_str() {
         VALID => "No difference is open.",
@@ -67,7 +67,7 @@ fn conclusion(report: &ValidationReportResponse) -> String {
 fn counts(tables: &[ReportedTable]) -> String {
     let part = |label: &str, field: fn(&ReportedTable) -> u64| {
         let count: u64 = tables.iter().map(field).sum();
-        (count > 0).then(|| format!("{} {label}", HumanCount(count)))
+        (count > 0).then(|| format!("{} {label}", human::count(count)))
     };
     let parts = [
         part("open", |it| it.open),
@@ -85,7 +85,7 @@ fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
             .map(String::clone)
     });
     let tables = report.tables.iter().map(|it| {
-        let rows = if it.compared_at.is_empty() { String::new() } else { HumanCount(it.rows).to_string() };
+        let rows = if it.compared_at.is_empty() { String::new() } else { human::count(it.rows) };
         let found = counts(std::slice::from_ref(it));
         [&it.source, &it.src_table, &it.dst_table, &it.state, &rows, &it.compared_at, &it.position, &found]
             .map(String::clone)

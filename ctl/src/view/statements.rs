@@ -1,8 +1,8 @@
 //! The report of `check-statements`: each cause with one example and its fix. The verdict comes last.
 
 use console::truncate_str;
+use dm_model::human;
 use dm_proto::pb::{StatementCheck, StatementGroup};
-use indicatif::HumanCount;
 
 use super::{
     cutover::Page,
@@ -31,8 +31,8 @@ fn group(layout: &Page, group: &StatementGroup) -> String {
     let count = group.count.unwrap_or_default();
     let calls = match count.kinds {
         _ if count.calls == 0 => String::new(),
-        0 | 1 => HumanCount(count.calls).to_string(),
-        n_kinds => format!("{}, of {} kinds of statement", HumanCount(count.calls), HumanCount(n_kinds)),
+        0 | 1 => human::count(count.calls),
+        n_kinds => format!("{}, of {} kinds of statement", human::count(count.calls), human::count(n_kinds)),
     };
     let first = group.statements.first().cloned().unwrap_or_default();
     let example = shortened(if first.example.is_empty() { &first.text } else { &first.example });

@@ -1,7 +1,6 @@
 //! The answer of `query-status`: one line for each subtask, and below them the errors and what a subtask waits for.
 
-use std::time::Duration;
-
+use dm_model::human;
 use dm_proto::{
     pb::{
         IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage,
@@ -9,7 +8,6 @@ use dm_proto::{
     },
     state::State,
 };
-use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
 use super::{
     error,
@@ -69,7 +67,7 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
             format!("building indexes, {} of {} tables", it.completed_tables, it.total_tables)
         }
         Some(Status::Load(LoadStatus { dump_check: Some(it), .. })) => {
-            let [checked, total] = [it.checked_bytes, it.total_bytes].map(|n_bytes| HumanBytes(n_bytes.unsigned_abs()));
+            let [checked, total] = [it.checked_bytes, it.total_bytes].map(bytes);
             format!("checking the dump, {checked} of {total}")
         }
         Some(Status::Load(load)) => {
@@ -165,15 +163,15 @@ fn known(value: i64, show: impl Fn(u64) -> String) -> String {
 }
 
 fn seconds(value: i64) -> String {
-    known(value, |seconds| format!("{:#}", HumanDuration(Duration::from_secs(seconds))))
+    known(value, human::seconds)
 }
 
 fn bytes(value: i64) -> String {
-    known(value, |n_bytes| HumanBytes(n_bytes).to_string())
+    known(value, human::bytes)
 }
 
 fn count(value: i64) -> String {
-    known(value, |count| HumanCount(count).to_string())
+    known(value, human::count)
 }
 
 #[cfg(test)]
@@ -209,8 +207,8 @@ mod tests {
         let source_status = Some(SourceStatus { source: "mysql-01".into(), worker: "w1".into(), ..Default::default() });
         let sources = vec![QueryStatusResponse { source_status, sub_task_status: vec![subtask], ..Default::default() }];
         expect![[r#"
-            TASK  SOURCE    WORKER  STAGE   UNIT  STATE  LAG  PROGRESS
-            shop  mysql-01  w1      Paused  Sync  error  10m  3.00 MiB left, 12,000 rows/s, at (bin.000001, 4)
+            TASK  SOURCE    WORKER  STAGE   UNIT  STATE  LAG     PROGRESS
+            shop  mysql-01  w1      Paused  Sync  error  10 min  3.0 MiB left, 12,000 rows/s, at (bin.000001, 4)
 
             Errors
               - shop on mysql-01: it broke (error 7)

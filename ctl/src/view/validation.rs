@@ -1,11 +1,10 @@
 //! The answers of `validation status`, `show-error` and `repair`, and the summary that other commands show.
 
-use dm_model::shell_word;
+use dm_model::{human, shell_word};
 use dm_proto::{
     pb::{self, ValidationComparison, ValidationStatus},
     validation::{DIFFERENT, VALID},
 };
-use indicatif::HumanCount;
 
 use super::{
     error,
@@ -27,7 +26,7 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
         (sum(|it| it.not_compared_tables), "table cannot be compared", "tables cannot be compared"),
         (sum(|it| it.ignored_differences), "difference ignored", "differences ignored"),
     ] {
-        parts.extend((count > 0).then(|| format!("{} {}", HumanCount(count), if count == 1 { one } else { many })));
+        parts.extend((count > 0).then(|| human::inflected(count, one, many)));
     }
     if parts.len() == 1 {
         if n_tables == 0 {
@@ -72,7 +71,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
             it.stage().as_str_name().to_owned(),
             format!("{}%", scan.budget_percent),
             scan.round.to_string(),
-            format!("{} of about {}", HumanCount(scan.rows), HumanCount(scan.estimate_total_rows.max(scan.rows))),
+            format!("{} of about {}", human::count(scan.rows), human::count(scan.estimate_total_rows.max(scan.rows))),
             it.validator_binlog.clone(),
             coloured(&scan.verdict, &scan.verdict),
         ]

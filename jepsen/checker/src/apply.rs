@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_model::human::short_list;
+
 use crate::{
     columns::{self, Mapping},
     log::LogPosition,
@@ -97,7 +99,7 @@ pub(crate) fn apply(
             format!(
                 "{at}: {}: {what} changes under transactions {} that do not change it in a covered range",
                 subtask.name,
-                list(transactions)
+                short_list(transactions)
             )
         });
     }
@@ -109,7 +111,7 @@ pub(crate) fn apply(
             format!(
                 "{at}: {}: {what} comes {source:+} times by transactions {} and {target:+} times in the target",
                 subtask.name,
-                list(transactions)
+                short_list(transactions)
             )
         });
     }
@@ -214,7 +216,7 @@ fn compare(
             wanted.iter().map(|wanted| wanted.transaction).collect::<BTreeSet<u64>>().into_iter().collect();
         let (name, end) = (&subtask.name, &last.end);
         ground.verdict.violation(|| {
-            format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", list(&transactions))
+            format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", short_list(&transactions))
         });
     }
     let row = entry.map_or(KnownRow::Absent, |entry| entry.row);
@@ -232,11 +234,4 @@ pub(crate) fn is_covered(subtask: &Subtask, change: &ExpectedChange, net: Option
         net.is_some()
             || step.key.and_then(|key| ground.rows.get(step.table, key)).is_some_and(|it| it.row != KnownRow::Absent)
     })
-}
-
-/// The numbers as text for users, at most eight.
-pub(crate) fn list(transactions: &[u64]) -> String {
-    let shown: Vec<String> = transactions.iter().take(8).map(u64::to_string).collect();
-    let more = transactions.len().saturating_sub(8);
-    if more > 0 { format!("{} and {more} more", shown.join(",")) } else { shown.join(",") }
 }

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_model::{SourceId, WorkerName};
+use dm_model::{SourceId, WorkerName, human};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -141,7 +141,7 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
 fn source_reason(place: &Explanation, placed: Option<(Millis, String)>, is_unsettled: bool) -> String {
     let mut text = place.to_string();
     if let Some((ago, reason)) = placed {
-        text.push_str(&format!("; placed {} s ago: {reason}", ago.0 / 1000));
+        text.push_str(&format!("; placed {} ago: {reason}", human::seconds(ago.0 / 1000)));
     }
     if is_unsettled {
         text.push_str("; stays there to even out loads until its tasks replicate without an error");

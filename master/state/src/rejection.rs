@@ -5,6 +5,7 @@
 use dm_model::{
     ClusterId, Epoch, MasterName, Revision, SessionId, SourceId, SubtaskId, TaskName, WorkerName,
     error::{Class, Code, Coded, Level, Retry, Scope},
+    human::list,
 };
 use serde::{Deserialize, Serialize};
 
@@ -236,8 +237,4 @@ impl Coded for Rejection {
         };
         scheduler(number, workaround)
     }
-}
-
-fn list(names: &[impl std::fmt::Display]) -> String {
-    names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -6,14 +6,12 @@ use dm_cutover::{Inventory, Migration, proof::TaskStatus};
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
+    human::plural,
     shell_word,
 };
 use dm_statement::verdict::{Count, Effect, Report};
 
-use crate::{
-    Job, Proxied, Request, Throttles,
-    message::{coverage, plural},
-};
+use crate::{Job, Proxied, Request, Throttles, message::coverage};
 
 /// A person waits for the dry run. The statements with the most calls come first.
 const TIME_LIMIT: Duration = Duration::from_secs(15);

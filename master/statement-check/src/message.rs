@@ -1,6 +1,7 @@
 //! A [`Job`] as dmctl and the console get it.
 
 use dm_cutover::Address;
+use dm_model::human::plural;
 use dm_proto::pb;
 use dm_statement::verdict::{Count, Effect, Report, Statement, Verdict};
 
@@ -45,10 +46,6 @@ pub(crate) fn coverage(report: &Report) -> String {
     )
 }
 
-pub(crate) fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::StatementCheck {
     let shown = |statements: &[Statement]| match detail {
         Detail::Causes => Vec::new(),
@@ -73,7 +70,7 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
     });
     let (state, verdict) = match report.verdict() {
         Verdict::Ok => ("ok", "No findings.".to_owned()),
-        Verdict::Findings => ("findings", plural(report.findings.len() as u64, "finding") + "."),
+        Verdict::Findings => ("findings", plural(report.findings.len(), "finding") + "."),
         Verdict::NotChecked if report.checked.n_kinds == 0 => ("not checked", "No verdict.".to_owned()),
         Verdict::NotChecked => ("not checked", "No findings, but a part was not checked.".to_owned()),
     };

@@ -79,7 +79,10 @@ function tick() {
   const clock = document.querySelector("[data-clock]");
   if (!clock || !document.getElementById("offline").hidden) return;
   const ms = Number(clock.dataset.clock) + Date.now() - updatedAt;
-  if (ms < 60000) clock.textContent = ms < 1000 ? `${ms} ms` : `${(Math.floor(ms / 100) / 10).toFixed(1)} s`;
+  // The forms of `dm_model::human::duration`. From two minutes on, the clock changes only with the page.
+  if (ms < 1000) clock.textContent = `${ms} ms`;
+  else if (ms < 10000) clock.textContent = `${Math.floor(ms / 100) / 10} s`;
+  else if (ms < 120000) clock.textContent = `${Math.floor(ms / 1000)} s`;
 }
 
 // Changes the address without loading it. An empty value removes a parameter.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use dm_model::human;
+
 use crate::{
     action::{Action, Request},
-    format,
     url::Url,
 };
 
@@ -47,9 +48,9 @@ impl Frame {
         self.leaderless_since_ms.is_none() && (self.allows)(&action.request())
     }
 
-    /// The time since a Unix timestamp, for example `2m 5s`.
+    /// The time since a Unix timestamp, for example `2 min 5 s`.
     pub fn age(&self, time_ms: i64) -> String {
-        format::duration(self.now_ms.saturating_sub(time_ms).max(0) / 1000)
+        human::seconds(self.now_ms.saturating_sub(time_ms).max(0) / 1000)
     }
 }
 

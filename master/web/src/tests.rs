@@ -134,14 +134,11 @@ fn an_unknown_lag_is_a_gap_in_the_chart() {
     let timeline = pb::GetTimelineResponse { series, interval_ms: 5_000, ..Default::default() };
     let svg = Chart::new(Measure::Lag, &timeline, 300_000, 300_000).render("Lag", &[]).into_string();
     assert_eq!(svg.matches("class=\"curve\"").count(), 2);
-    assert!(svg.contains("peak 1m 30s"));
+    assert!(svg.contains("peak 90 s"));
 }
 
 #[test]
-fn values_are_formatted_for_people() {
-    assert_eq!([-1, 999, 1_002_003].map(format::count), ["–", "999", "1,002,003"]);
-    assert_eq!([60, 3_720, 90_000].map(format::duration), ["1m", "1h 2m", "1d 1h"]);
-    assert_eq!([1023, 3 << 19].map(format::bytes), ["1023 B", "1.5 MiB"]);
+fn names_and_sentences_are_formatted_for_people() {
     assert_eq!(["`a`.`b`", "`a.b`.`c`"].map(format::table), ["a.b", "`a.b`.`c`"]);
     assert_eq!(["no worker", "s1 waits", "🦀", "é"].map(format::sentence), ["No worker", "s1 waits", "🦀", "é"]);
 }
@@ -193,5 +190,5 @@ fn a_week_of_merged_samples_is_one_line_with_dates() {
     let chart = Chart::new(Measure::Lag, &timeline, now_ms, Chart::whole_span_ms(&timeline, now_ms));
     let svg = chart.render("Lag", &[]).into_string();
     assert_eq!(svg.matches("class=\"curve\"").count(), 1);
-    assert!(svg.contains("peak 7s") && svg.contains("Jan 5"));
+    assert!(svg.contains("peak 7 s") && svg.contains("Jan 5"));
 }

@@ -8,12 +8,14 @@ mod routes;
 mod tables;
 
 use dm_migration::draft::{Draft, Login, Table, reworded};
-use dm_model::error::Report;
+use dm_model::{
+    error::Report,
+    human::{bytes, plural},
+};
 use maud::{Markup, html};
 
 pub use self::review::{Finding, Review, Severity};
 use crate::{
-    format,
     frame::Frame,
     layout::{self, Kind},
     ui::{self, Tone},
@@ -203,8 +205,8 @@ fn total<'a>(tables: impl Iterator<Item = &'a Table>) -> String {
     let (n_tables, n_rows, size_bytes) = tables.fold((0_usize, 0_u64, 0_u64), |sum, it| {
         (sum.0 + 1, sum.1.saturating_add(it.n_rows), sum.2.saturating_add(it.size_bytes))
     });
-    let size = format::bytes(size_bytes.try_into().unwrap_or(-1));
-    format!("{}, about {} and {size}", format::plural(n_tables, "table"), format::plural(n_rows, "row"))
+    let size = bytes(size_bytes);
+    format!("{}, about {} and {size}", plural(n_tables, "table"), plural(n_rows, "row"))
 }
 
 fn refusal(error: &Report) -> Markup {

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use dm_model::human::duration;
+
 use super::{
     bottleneck::{Bottleneck, Cause},
     throttled,
 };
-use crate::{
-    text::duration,
-    throttle::{Gauge, Work},
-};
+use crate::throttle::{Gauge, Work};
 
 /// Without a commit for this long, the copy is blocked rather than slow.
 const STALL: Duration = Duration::from_secs(10);

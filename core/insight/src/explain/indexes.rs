@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use dm_model::TableName;
+use dm_model::{TableName, human::duration};
 
 use super::bottleneck::{Bottleneck, Cause};
-use crate::text::duration;
 
 /// An ALTER TABLE that adds the deferred indexes of one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

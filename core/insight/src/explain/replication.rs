@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use dm_model::TableName;
+use dm_model::{
+    TableName,
+    human::{duration, example},
+};
 
 use super::{
     bottleneck::{Bottleneck, Cause, NextCommand},
@@ -10,7 +13,6 @@ use super::{
 };
 use crate::{
     profile::{Profile, Trend, Wait},
-    text::duration,
     throttle::{Gauge, Work},
 };
 
@@ -116,9 +118,9 @@ impl Replication<'_> {
 
     pub(super) fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
         let DetachedGroup { cause, oldest, age, n_others } = *group;
-        let others = if n_others > 0 { format!(" (and {n_others} more)") } else { String::new() };
+        let tables = example(oldest, n_others);
         let has_been =
-            |state: &str| Bottleneck::new(cause, format!("For {}, {oldest}{others} has been {state}.", duration(age)));
+            |state: &str| Bottleneck::new(cause, format!("For {}, {tables} has been {state}.", duration(age)));
         match cause {
             Cause::SuspendedTables => has_been("suspended")
                 .advise("Fix the cause that `query-status` shows, then run `table resume` or `table copy`.")

@@ -1,10 +1,12 @@
 //! The rules for a full copy that alternates with replication (ADR 84). Its lag rises and falls, which is no fault.
 
+use dm_model::human::duration;
+
 use super::{
     bottleneck::{Bottleneck, Cause},
     replication::{NORMAL_LAG, Replication},
 };
-use crate::{profile::Trend, text::duration};
+use crate::profile::Trend;
 
 pub(super) fn in_round(mut copy: Bottleneck, replication: &Replication<'_>) -> Bottleneck {
     if let Some(lag) = replication.lag.filter(|lag| *lag >= NORMAL_LAG) {

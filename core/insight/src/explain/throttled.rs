@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use dm_model::human::duration;
+
 use super::bottleneck::{Bottleneck, Cause, NextCommand};
-use crate::{
-    text::duration,
-    throttle::{Gauge, Measure, Work},
-};
+use crate::throttle::{Gauge, Measure, Work};
 
 /// A shorter back-off is routine. During a longer one, the copy's snapshot ages without much progress.
 const LONG_BACK_OFF: Duration = Duration::from_secs(300);

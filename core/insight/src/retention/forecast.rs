@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Settings, duration_text};
+use dm_model::human;
+
+use super::Settings;
 
 /// How long before the purge an operator is warned about a subtask that stands still.
 const NOTICE: Duration = Duration::from_secs(6 * 3_600);
@@ -143,8 +145,9 @@ fn needed_for(activity: Activity, age: Duration) -> Duration {
 }
 
 fn summary(file: &str, by_settings: Option<Duration>, by_purges: Option<Duration>, activity: Activity) -> String {
-    let when =
-        |left: Duration| if left.is_zero() { "at any time".to_owned() } else { format!("in {}", duration_text(left)) };
+    let when = |left: Duration| {
+        if left.is_zero() { "at any time".to_owned() } else { format!("in {}", human::duration(left)) }
+    };
     let verdict = match (by_settings.map(when), by_purges.map(when)) {
         (None, None) => "does not expire by the source's settings".to_owned(),
         (Some(set), None) => format!("may be purged {set} by the source's settings"),
@@ -155,7 +158,7 @@ fn summary(file: &str, by_settings: Option<Duration>, by_purges: Option<Duration
     };
     let copy = match activity {
         Activity::Copying { remaining: Some(remaining) } => {
-            format!("; the copy needs it for up to {}", duration_text(remaining))
+            format!("; the copy needs it for up to {}", human::duration(remaining))
         }
         Activity::Copying { remaining: None } | Activity::Replicating | Activity::Paused => String::new(),
     };

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_model::{Flavor, Provider};
+use dm_model::{Flavor, Provider, human};
 
-use super::{DAY, HOUR, duration_text};
+use super::{DAY, HOUR};
 
 /// A cautious speed of the full copy, for the precheck. A running copy reports its own.
 const COPY_GIB_PER_HOUR: u64 = 20;
@@ -72,11 +72,11 @@ impl Settings {
         let round = time(n_bytes).min(max_view_age).max(time(n_one_view_bytes));
         let needed = DAY.max(round * 2);
         let by_age = self.max_age.filter(|age| *age < needed).map(|age| {
-            let mut text = format!("the source keeps binlogs for {}", duration_text(age));
+            let mut text = format!("the source keeps binlogs for {}", human::duration(age));
             if round == max_view_age {
-                text += &format!(", and a round of the copy takes {} (`max-view-age`)", duration_text(round));
+                text += &format!(", and a round of the copy takes {} (`max-view-age`)", human::duration(round));
             } else if !round.is_zero() {
-                let round = duration_text(round);
+                let round = human::duration(round);
                 text += &format!(", and the copy needs one read view for about {round} at {COPY_GIB_PER_HOUR} GiB/h");
             }
             text += ". If a round of the copy or a pause outlasts the binlogs, the task needs a new copy";
@@ -84,9 +84,9 @@ impl Settings {
         });
         let by_size = self.max_size.map(|(_, n_bytes)| {
             let text = format!(
-                "the source keeps at most {} MiB of binlogs. If it writes more during a round of the copy or a pause, \
+                "the source keeps at most {} of binlogs. If it writes more during a round of the copy or a pause, \
                  the task needs a new copy",
-                n_bytes >> 20
+                human::bytes(n_bytes)
             );
             (text, self.lift_size_limit())
         });
@@ -94,7 +94,7 @@ impl Settings {
             let text = format!(
                 "the source purges binlogs by a policy that DM cannot read, by default within hours. The task needs \
                  them for {}",
-                duration_text(needed)
+                human::duration(needed)
             );
             (text, ALIYUN_POLICY.to_owned())
         });

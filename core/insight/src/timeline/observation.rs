@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dm_model::{Epoch, SourceId, UnitKind, UnixMillis};
+use dm_model::{Epoch, SourceId, UnitKind, UnixMillis, human::duration};
 
-use crate::text::{duration, truncated};
+use crate::text::truncated;
 
 /// One subtask at one instant.
 #[derive(Debug, Clone)]

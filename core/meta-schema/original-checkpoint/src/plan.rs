@@ -22,6 +22,7 @@ use dm_model::{
     Location, TableName,
     error::{Class, Code, Coded, Level, Scope},
     gtid::mariadb,
+    human::list,
 };
 
 use crate::{
@@ -440,10 +441,6 @@ fn keyless_note(replay: &Replay, keyless: &BTreeSet<TableName>) -> Option<String
         "The subtask pauses if one of them is in a table without a key"
     };
     (!keyless.is_empty()).then(|| format!("{what}: {}.", list(keyless)))
-}
-
-fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
-    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 impl fmt::Display for ImportPlan {

@@ -9,8 +9,10 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
-use indicatif::HumanBytes;
+use dm_model::{
+    error::{Class, Code, Level, Report, Retry, Scope},
+    human,
+};
 use jiff::Timestamp;
 
 use crate::{
@@ -53,7 +55,7 @@ pub(crate) async fn run(globals: &Globals, output: Option<PathBuf>, log_files: &
         Report::new(NOT_WRITTEN, Retry::Never, format!("cannot write {file}")).with_cause(error.to_string())
     })?;
     let json = serde_json::json!({ "result": true, "msg": "", "file": file, "missing": missing });
-    let done = format!("Support bundle written to {file} ({}).", HumanBytes(bytes.len() as u64));
+    let done = format!("Support bundle written to {file} ({}).", human::bytes(bytes.len()));
     Ok(CommandOutput::text(format!("{json:#}")).or_view(globals, || outcome::support_bundle(&done, &missing)))
 }
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use dm_migration::{Migration, start::Intent};
-use dm_model::{TableName, error::Report};
+use dm_model::{TableName, error::Report, human};
 use dm_mysql::schema::TableEntry;
 use dm_preflight::{Passed, Servers};
-use indicatif::HumanBytes;
 
-use super::screen::{Screen, counted, printable};
+use super::screen::{Screen, printable};
 
 /// Returns whether the target has a checkpoint of the task.
 pub(super) async fn run(
@@ -38,6 +37,6 @@ fn amount(selected: &[TableEntry], others: &[TableEntry]) -> String {
     let databases: BTreeSet<_> = selected.iter().map(|table| &table.name.schema).collect();
     let n_left_out = others.iter().filter(|table| databases.contains(&table.name.schema)).count();
     let part = if n_left_out > 0 { format!("{} of ", selected.len()) } else { String::new() };
-    let size = HumanBytes(selected.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
-    format!("{part}{}, about {size}", counted(selected.len() + n_left_out, "table"))
+    let size = human::bytes(selected.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
+    format!("{part}{}, about {size}", human::plural(selected.len() + n_left_out, "table"))
 }

@@ -6,15 +6,14 @@ use std::{
 };
 
 use dm_migration::start::Start;
-use dm_model::shell_word;
+use dm_model::{human, shell_word};
 use dm_proto::{
     pb::{LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus, sub_task_status::Status},
     state::State,
 };
-use indicatif::{FormattedDuration, HumanBytes};
 
 use super::{
-    screen::{Bar, counted, printable},
+    screen::{Bar, printable},
     validated::Validated,
 };
 use crate::view;
@@ -198,18 +197,18 @@ impl Progress {
             return "complete, running the final checks".to_owned();
         }
         let n_rows = self.sum(|it| it.finished_rows);
-        let mut parts = vec![format!("{}%", self.percent()), counted(n_rows, "row")];
+        let mut parts = vec![format!("{}%", self.percent()), human::plural(n_rows, "row")];
         let mut left = longest(self.copies.values().map(|it| it.eta_seconds));
         if let Some((then, n_before)) = self.samples.back().filter(|(then, _)| *then < elapsed) {
             let rate = (n_rows - n_before) as f64 / (elapsed - *then).as_secs_f64();
-            parts.push(format!("{}/s", counted(rate as u64, "row")));
+            parts.push(format!("{}/s", human::plural(rate as u64, "row")));
             // A worker's estimate accounts for the size of rows, but takes some seconds to appear.
             let n_left = (self.sum(|it| it.estimate_total_rows) - n_rows) as f64;
             left = left.or((rate > 0.0).then(|| (n_left / rate).ceil() as u64));
         }
         self.samples.push_front((elapsed, n_rows));
         self.samples.truncate(RATE_SAMPLES);
-        parts.extend(left.filter(|seconds| *seconds > 0).map(|seconds| format!("{} left", duration(seconds))));
+        parts.extend(left.filter(|seconds| *seconds > 0).map(|seconds| format!("{} left", human::seconds(seconds))));
         parts.extend(self.lag_text());
         parts.join(", ")
     }
@@ -217,19 +216,19 @@ impl Progress {
     /// The lag of the rows that are copied so far.
     fn lag_text(&self) -> Option<String> {
         let lag = self.copies.values().flat_map(|it| &it.replication).map(|it| it.seconds_behind_master).max()?;
-        Some(format!("lag {}", duration(u64::try_from(lag).ok()?)))
+        Some(format!("lag {}", human::seconds(u64::try_from(lag).ok()?)))
     }
 
     fn index_text(&self) -> String {
         let all = || self.copies.values().flat_map(|load| &load.indexes);
         let (n_done, n_tables): (i64, i64) =
             (all().map(|it| it.completed_tables).sum(), all().map(|it| it.total_tables).sum());
-        let mut parts = vec![format!("{n_done} of {}", counted(n_tables, "table"))];
+        let mut parts = vec![format!("{n_done} of {}", human::plural(n_tables, "table"))];
         if let Some(build) = all().flat_map(|it| &it.running).max_by_key(|it| it.elapsed_seconds) {
             parts.push(format!(
                 "{} for {}",
                 build.table.replace('`', ""),
-                duration(build.elapsed_seconds.unsigned_abs())
+                human::seconds(build.elapsed_seconds.unsigned_abs())
             ));
             parts.extend((build.percent >= 0).then(|| format!("{}%", build.percent)));
             parts.extend(build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")));
@@ -239,8 +238,11 @@ impl Progress {
     }
 
     fn bars(&self) -> Vec<Bar> {
-        let name =
-            format!("{} of {}", self.sum(|it| it.completed_tables), counted(self.sum(|it| it.total_tables), "table"));
+        let name = format!(
+            "{} of {}",
+            self.sum(|it| it.completed_tables),
+            human::plural(self.sum(|it| it.total_tables), "table")
+        );
         let tables = self.copies.values().flat_map(|load| &load.tables);
         let running = tables.filter(|it| it.finished_rows > 0 && it.finished_chunks < it.total_chunks).map(|it| Bar {
             name: printable(&it.table.replace('`', "")),
@@ -266,11 +268,7 @@ fn percent(done: i64, total: i64) -> usize {
 }
 
 fn copied(elapsed: Duration) -> String {
-    format!("all tables in {}", duration(elapsed.as_secs_f64().ceil().max(1.0) as u64))
-}
-
-fn duration(seconds: u64) -> String {
-    if seconds < 120 { format!("{seconds} s") } else { FormattedDuration(Duration::from_secs(seconds)).to_string() }
+    format!("all tables in {}", human::seconds(elapsed.as_secs_f64().ceil().max(1.0) as u64))
 }
 
 /// `None` if a value is unknown, which the status reports as -1.
@@ -284,18 +282,18 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
     };
     let lag = longest(syncs.iter().map(|it| it.lag_seconds()));
     let mut parts = vec![
-        format!("lag {}", lag.map_or_else(|| "unknown".to_owned(), duration)),
-        format!("{}/s", counted(sum(|it| it.recent_rps), "row")),
+        format!("lag {}", lag.map_or_else(|| "unknown".to_owned(), human::seconds)),
+        format!("{}/s", human::plural(sum(|it| it.recent_rps), "row")),
     ];
     if lag > Some(1) {
-        parts.push(format!("{} of binlog left", HumanBytes(sum(|it| it.remaining_bytes))));
+        parts.push(format!("{} of binlog left", human::bytes(sum(|it| it.remaining_bytes))));
     }
     for (count, noun) in [
         (sum(|it| it.detached_table_count), "lagging table"),
         (sum(|it| it.diverged_rows), "diverged row"),
         (sum(|it| i64::from(!it.blocking_dd_ls.is_empty())), "pending DDL statement"),
     ] {
-        parts.extend((count > 0).then(|| counted(count, noun)));
+        parts.extend((count > 0).then(|| human::plural(count, noun)));
     }
     parts.join(", ")
 }
@@ -374,7 +372,7 @@ mod tests {
         let paused = "by an error. When it is fixed: dmctl resume-task shop";
         let steps = [
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
-            ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 00:02:30 left"),
+            ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 2 min 30 s left"),
             ([lagging(0), copying(600, -1)], "", "80%, 1,600 rows, 800 rows/s, 1 s left"),
             ([lagging(0), indexing()], "", "1 of 2 tables, d.t for 7 s, 40%"),
             ([lagging(0), lagging(-1)], "Copied", "lag unknown, 0 rows/s"),

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use console::{Term, style, truncate_str};
-use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::{out, view::layout};
 
@@ -90,12 +90,6 @@ pub(super) fn labelled(label: &str, text: &str) -> String {
 /// Disarms terminal escape sequences.
 pub(super) fn printable(text: &str) -> String {
     text.replace(|c: char| c.is_control() && c != '\n', " ")
-}
-
-/// `1 table`, `1,200 tables`.
-pub(super) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
-    let count = count.try_into().unwrap_or(0);
-    format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

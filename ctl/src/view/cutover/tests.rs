@@ -104,7 +104,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         Block    done       41 ms  writes paused
         Watch    waiting
 
-        Writes have been paused for 2345 ms (limit: 30 s).
+        Writes have been paused for 2.3 s (limit: 30 s).
 
         Servers
           - source s1: db1:3306 at bin.000002:4

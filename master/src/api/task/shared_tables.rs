@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_config::SubtaskConfig;
-use dm_model::{TableName, TaskName};
+use dm_model::{TableName, TaskName, human};
 use dm_mysql::inspector::Inspector;
 use dm_precheck::{Check, Finding};
 use dm_state::State;
@@ -77,10 +77,9 @@ pub(super) async fn warning(context: &Context, state: &State, subtasks: &[Subtas
             by_task.entry(other).or_default().insert(table);
         }
     }
-    let findings = by_task.iter().filter_map(|(other, tables)| {
-        let more = if tables.len() > 1 { format!(" and {} more", tables.len() - 1) } else { String::new() };
-        Some(Finding::warn(format!("task {other} also writes to {}{more}", tables.first()?)))
-    });
+    let findings = by_task
+        .iter()
+        .map(|(other, tables)| Finding::warn(format!("task {other} also writes to {}", human::first_of(1, tables))));
     let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL. Set `extra-rows: ignore` in \
                        both, or validation reports the other task's rows, and an automatic table copy may delete them.";
     let desc = "check whether other tasks write to the same target tables";

@@ -1,5 +1,6 @@
 //! The pages behind a button: missing arguments, the confirmation, and the result.
 
+use dm_model::human::count;
 use dm_proto::{error_text::Parts, pb};
 use maud::{Markup, html};
 
@@ -166,7 +167,7 @@ fn details(action: &Action, outcome: &Outcome) -> Markup {
                 // Row values must stay exact.
                 @if action.verb.name == verbs::SHOW_ROW.name { li.mono { (line) } } @else { li { (ui::prose(line)) } }
             }
-            @if outcome.details.len() > MAX_DETAILS { li { "… and " (format::count(outcome.details.len() - MAX_DETAILS)) " more" } }
+            @if outcome.details.len() > MAX_DETAILS { li { "… and " (count(outcome.details.len() - MAX_DETAILS)) " more" } }
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Masters, workers, proxies, and which worker runs each source.
 
+use dm_model::human::{UNKNOWN, bytes, count, plural};
 use dm_proto::pb::{self, members::Member};
 use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::{UNKNOWN, bytes, count, plural},
     frame::Frame,
     layout::{self, Kind},
     ui::{self, Tone, listing::Listing},

@@ -1,5 +1,6 @@
 //! The audit log.
 
+use dm_model::human::plural;
 use dm_proto::pb;
 use maud::{Markup, html};
 
@@ -27,7 +28,7 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
     };
     let body = html! {
         (layout::heading("History", "Every change and every export of secrets, through any interface.", ui::command("dmctl audit")))
-        (ui::card("history", &format::plural(audit.total, "command"), listing.search("Search history"), records))
+        (ui::card("history", &plural(audit.total, "command"), listing.search("Search history"), records))
     };
     layout::document(frame, Kind::Live, "History", body)
 }

@@ -4,11 +4,12 @@ mod cutovers;
 
 use std::cmp::Reverse;
 
+use dm_model::human::{self, UNKNOWN, bytes, count, plural};
 use dm_proto::{error_text::Parts, pb};
 use maud::{Markup, html};
 
 use crate::{
-    format::{self, UNKNOWN, count, duration, plural},
+    format,
     frame::Frame,
     layout::{self, Kind},
     status::{Look, State, Task, problem::Problem},
@@ -82,12 +83,12 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
         n_unknown => format!("unknown for {}", plural(n_unknown, "task")),
     };
     let rate: i64 = tasks.iter().map(|task| task.rate().max(0)).sum();
-    let copy_rate = format::bytes(tasks.iter().map(|task| task.copied(|it| it.bps)).sum());
+    let copy_rate = bytes(tasks.iter().map(|task| task.copied(|it| it.bps)).sum::<i64>());
     let n_copying = tasks.iter().filter(|task| task.is_copying()).count();
     html! {
         dl.stats id="totals" {
             (ui::stat("Need attention", count(n_urgent + n_urgent_cutovers), urgent_note))
-            (ui::stat("Highest lag", duration(lag), lag_note))
+            (ui::stat("Highest lag", human::seconds(lag), lag_note))
             (ui::stat("Replication", count(rate), "rows per second"))
             (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "under way".into() }))
         }
@@ -173,11 +174,11 @@ fn row(task: &Task) -> Markup {
             }
             td data-label="State" {
                 (task.state().badge())
-                @if let Some(seconds) = task.staleness() { small data-stale { "Reported " (duration(seconds)) " ago" } }
+                @if let Some(seconds) = task.staleness() { small data-stale { "Reported " (human::seconds(seconds)) " ago" } }
             }
-            td.num data-label="Lag" { (duration(task.lag())) }
+            td.num data-label="Lag" { (human::seconds(task.lag())) }
             td.num data-label="Rows/s" { (count(task.rate())) }
-            td.num data-label="Time left" { (duration(task.time_left())) }
+            td.num data-label="Time left" { (human::seconds(task.time_left())) }
             td data-label="Waits for" { @if task.state() == State::Copying { (task.copy_progress()) } @else { (ui::prose(waits_for)) } }
             td data-label="Who must act" { @if actor.is_empty() { span.muted { "Nobody" } } @else { (format::sentence(actor)) } }
         }

@@ -1,12 +1,12 @@
 //! The card of dm-proxy processes, on the Cluster page and on a task's Cutover tab.
 
+use dm_model::human::{UNKNOWN, plural};
 use dm_proto::pb::ProxyInfo;
 use maud::{Markup, html};
 
 use super::cluster::head;
 use crate::{
     action::{Action, verbs},
-    format::{UNKNOWN, plural},
     frame::Frame,
     ui::{self, Tone},
 };

@@ -15,13 +15,15 @@ use std::{
     sync::Arc,
 };
 
-use dm_model::shell_word;
+use dm_model::{
+    human::{self, count, first_of, plural},
+    shell_word,
+};
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::{count, duration, plural, some_of},
     frame::{Fetched, Frame},
     layout::{self, Kind},
     status::{Look, Subtask, Task, cutover::Cutover},
@@ -73,7 +75,7 @@ fn name_of<'a>(servers: impl IntoIterator<Item = &'a Server>, fallback: &str) ->
     match Vec::from_iter(products).join(", ") {
         products if products.is_empty() => fallback.to_owned(),
         products if databases.is_empty() => products,
-        products => format!("{} on {products}", some_of(databases.into_iter())),
+        products => format!("{} on {products}", first_of(1, databases)),
     }
 }
 
@@ -135,7 +137,7 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
 }
 
 fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
-    let from = name_of(setup.servers.sources.values(), &some_of(setup.sources.keys().map(String::as_str)));
+    let from = name_of(setup.servers.sources.values(), &first_of(1, setup.sources.keys()));
     let to = name_of(&setup.servers.target, &setup.target);
     layout::heading(
         html! { bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " " (task.state().badge()) },
@@ -143,7 +145,7 @@ fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
             (from)
             @if task.subtasks.len() > 1 { " (" (plural(task.subtasks.len(), "source")) ")" }
             " → " (to) @if from == to { " at " (setup.target) }
-            @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (duration(seconds)) " ago" } }
+            @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (human::seconds(seconds)) " ago" } }
         },
         buttons,
     )

@@ -1,5 +1,6 @@
 //! What a person has to do about a task: its errors and waits, each with the actions that its workaround names.
 
+use dm_model::human::{self, plural};
 use dm_proto::{
     error_text::{self, Parts},
     pb::{self, DetachedState},
@@ -8,7 +9,6 @@ use dm_proto::{
 use super::{State, Subtask, Task};
 use crate::{
     action::{Action, Verb, verbs::*},
-    format::{duration, plural},
     url::Url,
 };
 
@@ -158,7 +158,7 @@ fn of_state(subtask: &Subtask) -> Option<Problem<'static>> {
     }
     if subtask.state == State::Silent {
         let message =
-            format!("worker {} has not reported for {}", subtask.source.worker, duration(subtask.staleness()?));
+            format!("worker {} has not reported for {}", subtask.source.worker, human::seconds(subtask.staleness()?));
         let advice = "Check its process and network. Another worker takes over when its session expires.";
         return Some(Problem { link, ..Problem::new(State::Silent, message, advice) });
     }

@@ -1,5 +1,6 @@
 //! A time series as SVG. Positions are percentages, so the chart fits any width while its text keeps its size.
 
+use dm_model::human::{self, count};
 use dm_proto::pb;
 use maud::{Markup, html};
 
@@ -40,8 +41,8 @@ pub(crate) struct Chart {
 impl Measure {
     fn text(self, value: i64) -> String {
         match self {
-            Self::Lag => format::duration(value),
-            Self::Rows => format::count(value),
+            Self::Lag => human::seconds(value),
+            Self::Rows => count(value),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Search, sorting and paging of a long list, by the query parameters `q`, `sort` and `page`.
 
+use dm_model::human::count;
 use maud::{Markup, html};
 
 use super::form;
-use crate::{format::count, url::Url};
+use crate::url::Url;
 
 /// Items on one page.
 pub const PAGE_SIZE: usize = 50;

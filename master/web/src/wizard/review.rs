@@ -4,13 +4,18 @@ use dm_migration::{
     Migration, Passwords, Request,
     draft::{Draft, reworded},
 };
-use dm_model::{TableName, error::Report, shell_word};
+use dm_model::{
+    TableName,
+    error::Report,
+    human::{count, plural},
+    shell_word,
+};
 use dm_proto::error_text;
 use maud::{Markup, html};
 
 use super::{Step, Wizard, total};
 use crate::{
-    format::{self, count, plural},
+    format,
     ui::{self, Tone, listing::Listing},
     url::Url,
 };

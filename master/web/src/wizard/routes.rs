@@ -1,10 +1,10 @@
 //! The third step: merges, the target database, and the task's name and mode.
 
+use dm_model::human::plural;
 use maud::{Markup, html};
 
 use super::{Job, Step, Wizard, default_button};
 use crate::{
-    format::plural,
     ui::{
         self,
         form::{checkbox, field},

@@ -8,12 +8,14 @@ use dm_migration::{
     code::{NO_TABLES, refusal},
     draft::{Draft, Table},
 };
-use dm_model::TableName;
+use dm_model::{
+    TableName,
+    human::{bytes, count, plural},
+};
 use maud::{Markup, html};
 
 use super::{Step, Wizard, total};
 use crate::{
-    format::{self, count, plural},
     ui::{
         self, Tone,
         listing::{Listing, PAGE_SIZE},
@@ -154,7 +156,7 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
                 }
             }
             td.num data-label="Rows (est.)" { (count(n_rows)) }
-            td.num data-label="Size" { (format::bytes(size_bytes.try_into().unwrap_or(-1))) }
+            td.num data-label="Size" { (bytes(size_bytes)) }
             @if database.is_empty() {
                 td.actions { button.button name="open" value=(item.name) {
                     @if (1..item.tables.len()).contains(&item.n_selected) { (count(item.n_selected)) " of " }

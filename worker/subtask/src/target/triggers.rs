@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Scope},
+    human,
 };
 use dm_mysql::ServerFacts;
 use mysql_async::{Conn, prelude::Queryable};
@@ -35,12 +36,7 @@ impl Coded for Triggers {
 }
 
 fn named(triggers: &[(TableName, TableName)]) -> String {
-    let shown = triggers.iter().take(MAX_NAMED).map(|(trigger, table)| format!("{trigger} on {table}"));
-    let shown = shown.collect::<Vec<_>>().join(", ");
-    match triggers.len().saturating_sub(MAX_NAMED) {
-        0 => shown,
-        n_more => format!("{shown}, and {n_more} more"),
-    }
+    human::first_of(MAX_NAMED, triggers.iter().map(|(trigger, table)| format!("{trigger} on {table}")))
 }
 
 /// The triggers of these tables; `None` when there are none. `server`: the target.
@@ -76,6 +72,6 @@ mod tests {
     fn all_triggers_are_named_up_to_a_limit() {
         let trigger = |n: usize| (TableName::new("s", format!("g{n}")), TableName::new("s", "t"));
         assert_eq!(named(&[trigger(1), trigger(2)]), "`s`.`g1` on `s`.`t`, `s`.`g2` on `s`.`t`");
-        assert!(named(&(0..23).map(trigger).collect::<Vec<_>>()).ends_with("`s`.`g19` on `s`.`t`, and 3 more"));
+        assert!(named(&(0..23).map(trigger).collect::<Vec<_>>()).ends_with("`s`.`g19` on `s`.`t` and 3 more"));
     }
 }

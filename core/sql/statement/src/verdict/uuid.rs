@@ -5,6 +5,7 @@
 //! The fixes change the application. Rewriting the keys in the target would break replication.
 
 use dm_ddl::table::DataType;
+use dm_model::human;
 
 use crate::verdict::{Cause, Effect, TablePair, table_pair::ColumnPair};
 
@@ -40,10 +41,6 @@ fn fix(with: &str, is_native: &str) -> String {
 }
 
 fn names(tables: &[&TablePair], is_affected: impl Fn(&ColumnPair) -> bool) -> Option<String> {
-    let mut names = tables.iter().flat_map(|it| it.columns()).filter(is_affected).map(|it| it.name());
-    let shown = Vec::from_iter(names.by_ref().take(N_SHOWN)).join(", ");
-    match names.count() {
-        0 => (!shown.is_empty()).then_some(shown),
-        n_more => Some(format!("{shown} and {n_more} more")),
-    }
+    let names = tables.iter().flat_map(|it| it.columns()).filter(is_affected).map(|it| it.name());
+    Some(human::first_of(N_SHOWN, names)).filter(|list| !list.is_empty())
 }

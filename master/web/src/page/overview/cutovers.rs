@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
+use dm_model::human::{UNKNOWN, millis, plural};
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
-    format::{UNKNOWN, millis, plural},
     frame::Frame,
     status::{Task, cutover::Cutover},
     ui,

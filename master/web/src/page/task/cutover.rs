@@ -6,6 +6,7 @@ mod progress;
 pub mod report;
 mod way_back;
 
+use dm_model::human::first_of;
 use dm_proto::pb;
 use maud::{Markup, html};
 
@@ -60,7 +61,7 @@ pub(super) fn render_stopped(frame: &Frame, status: &pb::CutoverStatus, details:
     let body = html! {
         (layout::heading(
             html! { bdi data-task=(status.task) { (status.task) } " " (ui::badge(tone, state)) },
-            html! { (crate::format::some_of(sources)) " → " (status.target) " · The task is stopped." },
+            html! { (first_of(1, sources)) " → " (status.target) " · The task is stopped." },
             "",
         ))
         (record(frame, cutover, details))

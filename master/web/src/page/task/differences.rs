@@ -1,12 +1,13 @@
 //! The verdict of validation, and the rows that differ.
 
+use dm_model::human::{count, plural};
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use super::{Setup, stages::compared_tables};
 use crate::{
     action::{Action, verbs},
-    format::{self, count, plural},
+    format,
     frame::{Fetched, Frame},
     status::Task,
     ui::{self, Tone, listing::Listing},

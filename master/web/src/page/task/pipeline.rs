@@ -1,11 +1,13 @@
 //! Source, worker and target of each subtask, with the rates between them and the bottleneck marked.
 
-use dm_model::shell_word;
+use dm_model::{
+    human::{self, bytes, count, plural},
+    shell_word,
+};
 use maud::{Markup, html};
 
 use super::{Past, Setup, name_of};
 use crate::{
-    format::{bytes, count, duration, plural},
     frame::Frame,
     status::{Look, State, Subtask, Task},
     ui::{self, Tone, listing::Listing},
@@ -54,7 +56,7 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
             div.flow {
                 (node("source", &name_of(setup.servers.sources.get(source), source), html! {
                     (source) " at " (setup.sources.get(source).map_or("", String::as_str))
-                    @if let Some(seconds) = binlog_left(subtask) { br; "Keeps the binlog for another " (duration(seconds)) }
+                    @if let Some(seconds) = binlog_left(subtask) { br; "Keeps the binlog for another " (human::seconds(seconds)) }
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
@@ -66,7 +68,7 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
                     @if setup.servers.target.is_some() { (setup.target) br; }
                     @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
                     @if let Some(sync) = sync {
-                        @if sync.seconds_behind_master >= 0 { (duration(sync.seconds_behind_master)) " behind, " }
+                        @if sync.seconds_behind_master >= 0 { (human::seconds(sync.seconds_behind_master)) " behind, " }
                         "at " (sync.syncer_binlog.trim_matches(['(', ')']).replace(", ", ":"))
                     }
                 }))

@@ -1,11 +1,12 @@
 //! The grid of a merged table's shards against its pending DDLs.
 
+use dm_model::human::{self, count, plural};
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
     action::Action,
-    format::{self, count, duration},
+    format,
     frame::Frame,
     ui::{self, Tone, listing::Listing},
 };
@@ -23,7 +24,7 @@ pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGri
     rows.retain(|(grid, row)| listing.matches([&grid.target, &row.source, &row.table].map(String::as_str)));
     rows.sort_by_key(|&(grid, row)| (&grid.lock_id, row.cells.iter().all(|cell| cell.state != "awaited")));
     html! {
-        div.toolbar id="toolbar" { p.muted { "Pending DDL in " (format::plural(grids.len(), "merged table")) } (listing.search("Search shards")) }
+        div.toolbar id="toolbar" { p.muted { "Pending DDL in " (plural(grids.len(), "merged table")) } (listing.search("Search shards")) }
         @for rows in listing.page(&rows).chunk_by(|a, b| a.0.lock_id == b.0.lock_id) {
             @if let Some(lock) = locks.iter().find(|lock| lock.id == rows[0].0.lock_id) { (grid(frame, lock, rows)) }
         }
@@ -82,7 +83,7 @@ fn row(frame: &Frame, lock: &pb::DdlLock, row: &pb::ShardGridRow) -> Markup {
                 (row.source)
                 @match progress {
                     Some(it) if !it.stage.starts_with("Running") => { span.muted { ", " (it.stage) } }
-                    Some(it) if it.seconds_behind_master > 0 => { span.muted { ", " (duration(it.seconds_behind_master)) " behind" } }
+                    Some(it) if it.seconds_behind_master > 0 => { span.muted { ", " (human::seconds(it.seconds_behind_master)) " behind" } }
                     _ => {}
                 }
             }

@@ -1,11 +1,11 @@
 //! Where a task is on the way from the precheck to the cutover.
 
+use dm_model::human::{self, count, plural};
 use dm_proto::pb::{Stage, UnitType};
 use maud::Markup;
 
 use super::{Past, Setup};
 use crate::{
-    format::{count, duration, plural},
     status::{Look, State, Task, cutover::Cutover},
     ui::{self, Step, Tone},
 };
@@ -33,10 +33,14 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         ),
     };
     let catch_up = match task.state() {
-        _ if !is_copied && task.lag() >= 0 => (Step::Pending, format!("Copied rows {} behind", duration(task.lag()))),
+        _ if !is_copied && task.lag() >= 0 => {
+            (Step::Pending, format!("Copied rows {} behind", human::seconds(task.lag())))
+        }
         _ if !is_copied => (Step::Pending, "After the copy".into()),
         _ if keeps_up || is_cut_over => (Step::Done, "Caught up".into()),
-        State::CatchingUp | State::Slow if task.lag() >= 0 => (current, format!("{} behind", duration(task.lag()))),
+        State::CatchingUp | State::Slow if task.lag() >= 0 => {
+            (current, format!("{} behind", human::seconds(task.lag())))
+        }
         state => (current, state.look().1.into()),
     };
     let validate = match task.n_differences() {

@@ -1,11 +1,11 @@
 //! A task's Statements tab: the last result of `dmctl check-statements`.
 
+use dm_model::human::plural;
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::plural,
     frame::Frame,
     ui::{self, Tone},
 };

@@ -1,10 +1,10 @@
 //! The first tab of a task: problems, stages, statistics, pipeline, charts and the latest events.
 
+use dm_model::human::{self, bytes, count, plural};
 use maud::{Markup, html};
 
 use super::{Past, Setup, pipeline, stages, timeline};
 use crate::{
-    format::{bytes, count, duration, plural},
     frame::Frame,
     status::{Look, State, Subtask, Task, problem::Problem},
     ui,
@@ -51,7 +51,7 @@ fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
                 h2 { (state) @if !problem.source.is_empty() { " on " (problem.source) } }
                 div.tools {
                     @if let Some(began) = began.filter(|_| problem.retry_seconds != 0) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
-                    @if problem.retry_seconds > 0 { span { "Next attempt in " (duration(problem.retry_seconds)) } }
+                    @if problem.retry_seconds > 0 { span { "Next attempt in " (human::seconds(problem.retry_seconds)) } }
                     @if let Some((text, url)) = &problem.link { a.button.primary[main.is_none()] href=(url) { (text) } }
                 }
             }
@@ -80,9 +80,9 @@ fn copy_statistics(task: &Task) -> Markup {
     html! {
         (ui::stat("Copied", bytes(sum(|it| it.finished_bytes)), html! { @if task.is_copying() { (task.copy_progress()) } }))
         (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))
-        (ui::stat("Time left", duration(task.time_left()), format!("at {}/s", bytes(sum(|it| it.bps)))))
+        (ui::stat("Time left", human::seconds(task.time_left()), format!("at {}/s", bytes(sum(|it| it.bps)))))
         @if task.lag() >= 0 {
-            (ui::stat("Lag", duration(task.lag()), "of the copied rows; falls after each round"))
+            (ui::stat("Lag", human::seconds(task.lag()), "of the copied rows; falls after each round"))
         } @else {
             (ui::stat("Tables", count(sum(|it| it.completed_tables)), format!("of {}", count(sum(|it| it.total_tables)))))
         }
@@ -101,7 +101,7 @@ fn index_builds(task: &Task) -> Markup {
                 tr data-key=(build.table) {
                     th scope="row" { (crate::format::table(&build.table)) small { (build.indexes.join(", ")) } }
                     td.wide data-label="Progress" { @if build.percent >= 0 { (ui::progress(build.percent, 100)) } small { (build.state) } }
-                    td.num data-label="Elapsed" { (duration(build.elapsed_seconds)) }
+                    td.num data-label="Elapsed" { (human::seconds(build.elapsed_seconds)) }
                 }
             } }
         }
@@ -115,17 +115,19 @@ fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
     let backlog: Option<i64> = syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
     let last_known = past.timeline.series.iter().filter_map(|it| it.samples.iter().rfind(|it| it.lag_seconds >= 0));
     let lag_note = match last_known.min_by_key(|it| it.time_ms) {
-        Some(last) if task.lag() < 0 => format!("was {}, {} ago", duration(last.lag_seconds), frame.age(last.time_ms)),
+        Some(last) if task.lag() < 0 => {
+            format!("was {}, {} ago", human::seconds(last.lag_seconds), frame.age(last.time_ms))
+        }
         _ => "behind the source".to_owned(),
     };
     let lacks_source = task.subtasks.iter().any(|it| it.source.result.as_ref().is_some_and(|it| !it.errors.is_empty()));
     let backlog_note = match task.time_left() {
         _ if lacks_source => "when the source last answered".to_owned(),
         ..0 => "of binlog to apply".to_owned(),
-        seconds => format!("applied in about {}", duration(seconds)),
+        seconds => format!("applied in about {}", human::seconds(seconds)),
     };
     html! {
-        (ui::stat("Lag", duration(task.lag()), lag_note))
+        (ui::stat("Lag", human::seconds(task.lag()), lag_note))
         (ui::stat("Replication", count(task.rate()), "rows per second"))
         (ui::stat("Backlog", bytes(backlog.unwrap_or(-1)), backlog_note))
         @if task.compared(|it| it.total_tables) == 0 {

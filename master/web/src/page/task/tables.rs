@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use dm_model::human::{self, UNKNOWN, bytes, count, plural};
 use dm_proto::{
     error_text,
     pb::{self, DetachedState},
@@ -10,7 +11,7 @@ use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::{self, UNKNOWN, count, duration, plural},
+    format,
     frame::{Fetched, Frame},
     status::{Look, State, Subtask, Task},
     ui::{self, Tone, listing::Listing},
@@ -139,7 +140,7 @@ impl Row<'_> {
             td.wide data-label="Copied" {
                 @if let Some(copy) = self.copy {
                     @if copy.state != "done" { (ui::progress(copy.finished_rows, copy.estimate_total_rows)) }
-                    small { (count(copy.finished_chunks)) " of " (plural(copy.total_chunks, "chunk")) ", " (format::bytes(copy.finished_bytes)) " in " (duration(copy.elapsed_seconds)) }
+                    small { (count(copy.finished_chunks)) " of " (plural(copy.total_chunks, "chunk")) ", " (bytes(copy.finished_bytes)) " in " (human::seconds(copy.elapsed_seconds)) }
                 }
             }
         }

@@ -1,11 +1,11 @@
 //! The items of a checklist, each finding with its fix.
 
+use dm_model::human::plural;
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs::cutover::CUTOVER},
-    format::plural,
     frame::Frame,
     status::problem::suggested,
     ui::{self, Tone, form},

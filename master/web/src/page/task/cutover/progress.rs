@@ -1,11 +1,12 @@
 //! A cutover that has begun: its state with the downtime clock, what it needs from a person, and its steps.
 
+use dm_model::human::{UNKNOWN, first_of, millis};
 use dm_proto::pb::{self, CutoverOp, CutoverStage};
 use maud::{Markup, html};
 
 use super::{checklist, report};
 use crate::{
-    format::{self, UNKNOWN, millis},
+    format,
     frame::Frame,
     status::cutover::Cutover,
     ui::{self, Tone, form},
@@ -94,7 +95,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let (side, address) = match status.stage() {
         _ if cutover.is_in_force() => ("Target", status.target.clone()),
         CutoverStage::Blocking => ("Neither side", "until the outcome is decided".to_owned()),
-        _ => ("Source", format::some_of(status.sources.iter().map(|it| it.address.as_str()))),
+        _ => ("Source", first_of(1, status.sources.iter().map(|it| &it.address))),
     };
     let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
     let clock = html! {

@@ -1,11 +1,12 @@
 //! The evidence that a cutover leaves: its write blocks, its commit point, its scripts and its validation report.
 
+use dm_model::human::{count, plural};
 use dm_proto::pb::{self, CutoverOp};
 use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs::cutover::DRY_RUN},
-    format::{self, count, plural},
+    format,
     frame::Frame,
     layout::{self, Kind},
     status::cutover::Cutover,
