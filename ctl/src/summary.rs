@@ -45,7 +45,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
             subtasks.sort_by_key(|(source, _)| *source);
             TaskSummary {
                 task_name: task.to_owned(),
-                task_status: with_relay(task_status(task, &subtasks), response, &subtasks),
+                task_status: task_status(task, response, &subtasks),
                 sources: subtasks.iter().map(|(source, _)| (*source).to_owned()).collect(),
             }
         })
@@ -61,21 +61,7 @@ pub(crate) fn render(summary: &Summary) -> anyhow::Result<String> {
     Ok(String::from_utf8(out)?)
 }
 
-/// A failing relay log does not stop a task, but it needs attention.
-fn with_relay(status: String, response: &QueryStatusListResponse, subtasks: &[(&str, &SubTaskStatus)]) -> String {
-    let sources = response.sources.iter().filter_map(|it| it.source_status.as_ref());
-    let mut failing =
-        sources.filter(|it| it.relay_status.iter().flat_map(|it| &it.result).any(|it| !it.errors.is_empty()));
-    match failing.find(|it| status == "Running" && subtasks.iter().any(|(source, _)| *source == it.source)) {
-        Some(it) => format!(
-            "Error - Relay status is Error. Please run `query-status -s {}` to get more details.",
-            shell_word(&it.source)
-        ),
-        None => status,
-    }
-}
-
-fn task_status(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> String {
+fn task_status(task: &str, response: &QueryStatusListResponse, subtasks: &[(&str, &SubTaskStatus)]) -> String {
     let has_error = |subtask: &SubTaskStatus| {
         subtask.stage() == Stage::Paused && subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty())
     };
@@ -85,12 +71,28 @@ fn task_status(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> String {
             shell_word(task)
         );
     }
+    let failing_relay = subtasks.iter().map(|(source, _)| *source).find(|source| is_relay_failing(response, source));
+    match (task_stage(subtasks), failing_relay) {
+        // A failing relay log does not stop a task, but it needs attention.
+        (Stage::Running, Some(source)) => format!(
+            "Error - Relay status is Error. Please run `query-status -s {}` to get more details.",
+            shell_word(source)
+        ),
+        (stage, _) => stage.as_str_name().to_owned(),
+    }
+}
+
+fn task_stage(subtasks: &[(&str, &SubTaskStatus)]) -> Stage {
     if subtasks.iter().any(|(_, subtask)| subtask.stage() == Stage::Paused) {
-        return "Paused".to_owned();
+        return Stage::Paused;
     }
     let first = subtasks.first().map_or(Stage::Running, |(_, subtask)| subtask.stage());
-    let same = subtasks.iter().all(|(_, subtask)| subtask.stage() == first);
-    if same { first.as_str_name() } else { Stage::Running.as_str_name() }.to_owned()
+    if subtasks.iter().all(|(_, subtask)| subtask.stage() == first) { first } else { Stage::Running }
+}
+
+fn is_relay_failing(response: &QueryStatusListResponse, source: &str) -> bool {
+    let relay = response.source(source).and_then(|part| part.source_status.as_ref()?.relay_status.as_ref());
+    relay.and_then(|relay| relay.result.as_ref()).is_some_and(|result| !result.errors.is_empty())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use dm_model::human;
+use dm_proto::pb::{Stage, UnitType};
 use dm_tests::wait;
 
 use super::{
@@ -30,11 +31,11 @@ pub async fn wait_done(env: &Environment, console: &Console) -> Result<()> {
     wait::until_every(POLL, "the end of the copy", LIMIT, || async {
         let subtasks = env.subtasks().await?;
         console.status(subtasks.iter().map(progress).collect::<Vec<_>>().join("   "));
-        if subtasks.iter().all(|it| it.stage != "Paused") {
+        if subtasks.iter().all(|it| it.stage != Stage::Paused) {
             unpaused_at.set(Instant::now());
         }
         wait::always(unpaused_at.get().elapsed() < PAUSE_LIMIT, || "the copy is paused".to_owned())?;
-        let n_done = subtasks.iter().filter(|it| it.unit == "Sync" && it.stage == "Running").count();
+        let n_done = subtasks.iter().filter(|it| it.unit == UnitType::Sync && it.stage == Stage::Running).count();
         ensure!(n_done == SHOPS.len(), "{subtasks:?}");
         Ok(Some(()))
     })
@@ -43,7 +44,7 @@ pub async fn wait_done(env: &Environment, console: &Console) -> Result<()> {
 
 fn progress(subtask: &Subtask) -> String {
     let Subtask { source, unit, n_loaded, n_to_load, .. } = subtask;
-    if unit == "Sync" {
+    if *unit == UnitType::Sync {
         return format!("{source} is copied");
     }
     let n_filled = usize::try_from(n_loaded * BAR_WIDTH as u64 / n_to_load.max(n_loaded).max(&1)).unwrap_or(BAR_WIDTH);

@@ -41,8 +41,8 @@ async fn replicate(env: &Environment) -> Result<()> {
     let (dmctl, file) = (env.dmctl()?, env.write_config("tickets.yaml", TASK_YAML, env.target())?);
     dmctl.ok(&["start-task", &file]).await.context("start the second task")?;
     wait::until("the second task to replicate", LIMIT, || async {
-        let status = dmctl.ok(&["query-status", TASK]).await?;
-        ensure!(status["sources"][0]["subTaskStatus"][0]["sync"]["synced"] == true, "{status}");
+        let status = dmctl.status(TASK).await?;
+        ensure!(status.subtasks().any(|subtask| subtask.sync().is_some_and(|sync| sync.synced)), "{status:?}");
         Ok(Some(()))
     })
     .await

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_proto::pb::{QueryStatusResponse, Stage, UnitType, sub_task_status::Status};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
     binlog_text::{self, ProofResult, Tail},
@@ -17,7 +18,6 @@ use dm_tests::{
     proxy::Proxy,
 };
 use mysql_async::prelude::Queryable;
-use serde_json::Value;
 use tempfile::TempDir;
 
 use super::shop::{self, SHOPS, Shop};
@@ -41,8 +41,8 @@ pub struct Environment {
 pub struct Subtask {
     pub source: String,
     pub worker: String,
-    pub stage: String,
-    pub unit: String,
+    pub stage: Stage,
+    pub unit: UnitType,
     pub n_loaded: u64,
     pub n_to_load: u64,
     pub n_synced: u64,
@@ -185,10 +185,9 @@ impl Environment {
     /// # Errors
     /// dmctl is refused.
     pub async fn subtasks(&self) -> Result<Vec<Subtask>> {
-        let answer = self.dmctl()?.json(&["query-status", TASK]).await?;
-        anyhow::ensure!(answer["result"] == true, "query-status was refused: {answer:#}");
-        let sources = answer["sources"].as_array().context("read query-status")?;
-        Ok(sources.iter().map(subtask).collect())
+        let answer = self.dmctl()?.status(TASK).await?;
+        anyhow::ensure!(answer.result, "query-status was refused: {}", answer.msg);
+        Ok(answer.sources.iter().map(subtask).collect())
     }
 
     /// The worker that carries a source.
@@ -207,9 +206,9 @@ impl Environment {
             Ok(states) => states,
             Err(no_answer) => return error.context(format!("query-status does not answer: {no_answer:#}")),
         };
-        let stopped = states.iter().filter(|state| state.stage != "Running");
+        let stopped = states.iter().filter(|state| state.stage != Stage::Running);
         stopped.fold(error, |error, state| {
-            error.context(format!("the subtask of {} is {}: {}", state.source, state.stage, state.error))
+            error.context(format!("the subtask of {} is {}: {}", state.source, state.stage.as_str_name(), state.error))
         })
     }
 
@@ -302,26 +301,25 @@ fn filled(text: &str, server: &Server) -> String {
         .replace("${PASSWORD}", Server::DM_PASSWORD)
 }
 
-fn subtask(answer: &Value) -> Subtask {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let status = &answer["subTaskStatus"][0];
-    let errors = [&status["result"]["errors"], &answer["sourceStatus"]["result"]["errors"]];
-    let error = errors.iter().filter(|errors| !errors.is_null()).map(|errors| errors.to_string()).collect::<String>();
+fn subtask(answer: &QueryStatusResponse) -> Subtask {
+    let source = answer.source_status.clone().unwrap_or_default();
+    let status = answer.sub_task_status.first().cloned().unwrap_or_default();
+    let errors = status.result.iter().chain(&source.result).flat_map(|result| &result.errors);
+    let error = errors.map(|error| format!("{error:?}")).collect::<String>();
+    let (n_loaded, n_to_load) = match &status.status {
+        Some(Status::Load(load)) => (load.finished_rows.unsigned_abs(), load.estimate_total_rows.unsigned_abs()),
+        _ => (0, 0),
+    };
     Subtask {
-        source: text(&answer["sourceStatus"]["source"]),
-        worker: text(&answer["sourceStatus"]["worker"]),
-        stage: text(&status["stage"]),
-        unit: text(&status["unit"]),
-        n_loaded: number(&status["load"]["finishedRows"]),
-        n_to_load: number(&status["load"]["estimateTotalRows"]),
-        n_synced: number(&status["sync"]["totalRows"]),
-        error: if error.is_empty() || error == "[]" { text(&answer["msg"]) } else { error },
+        source: source.source,
+        worker: source.worker,
+        stage: status.stage(),
+        unit: status.unit(),
+        n_loaded,
+        n_to_load,
+        n_synced: status.sync().map_or(0, |sync| sync.total_rows.unsigned_abs()),
+        error: if error.is_empty() { answer.msg.clone() } else { error },
     }
-}
-
-/// 64-bit numbers are strings in protobuf's JSON.
-fn number(value: &Value) -> u64 {
-    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -336,9 +334,9 @@ mod tests {
             "subTaskStatus": [{"name": "demo", "stage": "Running", "unit": "Load", "result": null,
                 "load": {"finishedRows": "12", "estimateTotalRows": "30"}}]
         });
-        let read = subtask(&answer);
+        let read = subtask(&dm_proto::json::read("pb.QueryStatusResponse", &answer).unwrap());
         assert_eq!((read.source.as_str(), read.worker.as_str()), ("source-1", "worker2"));
-        assert_eq!((read.stage.as_str(), read.unit.as_str()), ("Running", "Load"));
+        assert_eq!((read.stage, read.unit), (Stage::Running, UnitType::Load));
         assert_eq!((read.n_loaded, read.n_to_load, read.n_synced), (12, 30, 0));
         assert_eq!(read.error, "");
     }

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Error, Result};
+use dm_proto::{
+    json,
+    pb::{Stage, ValidationReportResponse},
+    validation::ShownVerdict,
+};
 use dm_tests::wait;
-use serde_json::Value;
 
 use super::environment::{Environment, TASK};
 
@@ -31,26 +35,30 @@ pub async fn run(env: &Environment) -> Result<Validation> {
     dmctl.ok(&["validation", "update", TASK, "--budget", "100%"]).await?;
     dmctl.ok(&["validation", "start", TASK, "--mode", "once", "--again"]).await?;
     wait::until_every(POLL_INTERVAL, "the comparison of all rows", LIMIT, || async {
-        let status = dmctl.ok(&["validation", "status", TASK]).await?;
-        Ok(items(&status, "validators")?.iter().all(|it| it["stage"] == "Finished").then_some(()))
+        let status = dmctl.validation_status(TASK).await?;
+        Ok(status.validators.iter().all(|validator| validator.stage() == Stage::Finished).then_some(()))
     })
     .await?;
     // The verdict is stale until the workers have reported that replication has caught up, and again while a source
     // moves back to the restarted worker.
     let (report, text) = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
-        let report = dmctl.json(&["validation", "report", TASK]).await?;
-        let text = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?.stdout;
-        Ok((report["verdict"] != "stale" && !text.contains("STALE:")).then_some((report, text)))
+        let answer = dmctl.json(&["validation", "report", TASK]).await?;
+        let report: ValidationReportResponse =
+            json::read("pb.ValidationReportResponse", &answer).map_err(Error::msg)?;
+        let table = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?;
+        // The table comes from a second request, whose verdict may have turned stale. It succeeds only if it is valid.
+        let is_current = match report.verdict() {
+            Some(ShownVerdict::Stale) => false,
+            Some(ShownVerdict::Valid) => table.code == Some(0),
+            Some(ShownVerdict::Different | ShownVerdict::Incomplete) | None => true,
+        };
+        Ok(is_current.then_some((report, table.stdout)))
     })
     .await?;
     Ok(Validation {
-        is_valid: report["verdict"] == "valid",
-        n_rows: items(&report, "tables")?.iter().filter_map(|it| it["rows"].as_str()?.parse::<u64>().ok()).sum(),
-        n_differences: items(&report, "differences")?.len(),
+        is_valid: report.verdict() == Some(ShownVerdict::Valid),
+        n_rows: report.tables.iter().map(|table| table.rows).sum(),
+        n_differences: report.differences.len(),
         text,
     })
-}
-
-fn items<'a>(answer: &'a Value, key: &str) -> Result<&'a Vec<Value>> {
-    answer[key].as_array().with_context(|| format!("find `{key}` in {answer:#}"))
 }

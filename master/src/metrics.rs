@@ -9,13 +9,12 @@ use std::{
     time::Duration,
 };
 
-use dm_model::TaskName;
+use dm_model::{TaskName, WorkerStage};
 use dm_raft::node::NodeStats;
 use dm_runtime::metrics::{CpuUsage, Metrics};
 use dm_state::{
     State,
     scheduler::{Move, PlacementStep},
-    state::WorkerStage,
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,

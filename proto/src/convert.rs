@@ -1,6 +1,9 @@
 //! Converts wire values to the types of `dm-model` and back.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, Stage, TableName, TaskName, UnitKind, error::Report};
+use dm_model::{
+    BinlogPosition, Flavor, GtidSet, Location, Stage, TableName, TaskName, UnitKind,
+    error::{Report, Scope},
+};
 
 use crate::pb;
 
@@ -69,6 +72,13 @@ impl From<&Report> for pb::ProcessError {
             raw_cause: report.raw_cause.clone(),
             workaround: report.workaround.clone(),
         }
+    }
+}
+
+impl pb::ProcessError {
+    /// Whether the error has occurred in `scope`.
+    pub fn is_in(&self, scope: Scope) -> bool {
+        self.err_scope == scope.as_str()
     }
 }
 

@@ -1,11 +1,7 @@
 //! Conversions between messages and the types of `dm-insight`.
 
-use dm_insight::{
-    explain::{Bottleneck, Component},
-    retention::Forecast,
-    throttle::Gauge,
-    timeline::ReplicatedDdl,
-};
+use dm_insight::{explain::Bottleneck, retention::Forecast, throttle::Gauge, timeline::ReplicatedDdl};
+pub use dm_insight::{explain::Component, retention::Risk, timeline::EventKind};
 use dm_model::{SubtaskId, UnixMillis};
 
 use crate::{pb, session::RecentDdl};
@@ -50,11 +46,39 @@ impl From<&Gauge> for pb::ThrottleGauge {
     }
 }
 
+impl pb::Explanation {
+    /// `None` if neither a server nor the worker is the bottleneck.
+    pub fn component(&self) -> Option<Component> {
+        Component::parse(&self.component)
+    }
+}
+
+impl pb::BinlogRetention {
+    /// Whether the source may purge the binlog before the subtask has read it.
+    pub fn state(&self) -> Option<Risk> {
+        Risk::parse(&self.state)
+    }
+}
+
+impl pb::TimelineEvent {
+    /// What has happened.
+    pub fn kind(&self) -> Option<EventKind> {
+        EventKind::parse(&self.kind)
+    }
+}
+
+impl pb::ThrottleGauge {
+    /// Whether this is a limit on rows or bytes per second, and not a threshold at which the copy backs off.
+    pub fn is_rate_limit(&self) -> bool {
+        self.key.ends_with("-per-second")
+    }
+}
+
 impl pb::SubTaskStatus {
     /// The sentences about limits that the explanation does not contain already. A limit on work that is not going on,
     /// such as the copy's after it has ended, has none.
     pub fn throttle_notes(&self) -> impl Iterator<Item = String> {
-        let is_idle = |gauge: &pb::ThrottleGauge| gauge.key.ends_with("-per-second") && gauge.measured == Some(0);
+        let is_idle = |gauge: &pb::ThrottleGauge| gauge.is_rate_limit() && gauge.measured == Some(0);
         let summaries = self.throttle.iter().filter(move |it| it.limiting || !is_idle(it)).map(|it| it.summary.clone());
         summaries.filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
     }

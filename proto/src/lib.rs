@@ -7,16 +7,24 @@
 //! * [`meta`] — the replicated key-value store.
 //! * [`raft`] — between masters. [`raftlog`] — log entries and snapshots on disk.
 //!
+//! Where a message has a state or a position as text, a method of the message returns it typed, and clients decide by
+//! that method (ADR 93). It returns `None` if the field is empty, or has a word that only a newer version knows.
+//!
 //! Compatibility: fields are only added, with new numbers; a removed field is reserved.
 
+pub mod cluster;
 pub mod convert;
+pub mod cutover;
 pub mod error_text;
 pub mod insight;
 pub mod json;
 mod pass_through;
+pub mod progress;
 mod shared_texts;
 pub mod state;
+pub mod statements;
 pub mod validation;
+mod words;
 
 /// dmctl and masters.
 pub mod pb {

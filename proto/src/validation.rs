@@ -1,39 +1,112 @@
-//! A validator's status in DM's form, for `query-status` and `validation status`.
+//! A validator's status in DM's form, for `query-status` and `validation status`, and typed access to its results.
 
 use dm_model::{Location, Stage, SubtaskId};
-use dm_validation::record::{ChangeCounts, DifferenceCounts, Mode, Status, Verdict};
+use dm_validation::record::{ChangeCounts, DifferenceCounts, Status, Verdict};
+pub use dm_validation::record::{DifferenceKind, DifferenceState, Mode};
 
-use crate::{convert::position_text, pb};
+use crate::{convert::position_text, pb, words::words};
 
-/// The verdict if all tables were compared and no difference is open.
-pub const VALID: &str = "valid";
-/// The verdict if a row or a table differs.
-pub const DIFFERENT: &str = "different";
-/// The verdict if nothing is known to differ, but some tables were not compared.
-pub const INCOMPLETE: &str = "incomplete";
-/// The verdict instead of `valid` if the source may have changes that the comparison does not cover.
-pub const STALE: &str = "stale";
+words! {
+    /// The verdict of a validation as the API shows it.
+    ShownVerdict {
+        /// All tables were compared, and no difference is open.
+        Valid = "valid",
+        /// As `Valid`, but the source may have changes that the comparison does not cover.
+        Stale = "stale",
+        /// A row or a table differs.
+        Different = "different",
+        /// Nothing is known to differ, but some tables were not compared.
+        Incomplete = "incomplete",
+    }
+}
+
+words! {
+    /// The state of a table in the validation report.
+    ReportedState {
+        Equal = "equal",
+        /// Only rows differ that an operator has ignored.
+        Accepted = "accepted",
+        Different = "different",
+        Pending = "pending",
+        NotCompared = "not compared",
+    }
+}
+
+impl From<Verdict> for ShownVerdict {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Valid => Self::Valid,
+            Verdict::Incomplete(_) => Self::Incomplete,
+            Verdict::Different => Self::Different,
+        }
+    }
+}
 
 impl pb::ValidationStatus {
+    /// What the validator compares.
+    pub fn mode(&self) -> Option<Mode> {
+        Mode::parse(&self.mode)
+    }
+
+    /// The verdict of the comparison of all rows.
+    pub fn verdict(&self) -> Option<ShownVerdict> {
+        self.comparison.as_ref()?.verdict()
+    }
+
     /// Turns the verdict `valid` into `stale`. Other verdicts stay.
     pub fn mark_stale(&mut self, reason: &str) {
-        if let Some(comparison) = self.comparison.as_mut().filter(|it| it.verdict == VALID) {
-            (comparison.verdict, comparison.stale_reason) = (STALE.to_owned(), reason.to_owned());
+        if let Some(comparison) = self.comparison.as_mut().filter(|it| it.verdict() == Some(ShownVerdict::Valid)) {
+            (comparison.verdict, comparison.stale_reason) = (ShownVerdict::Stale.into(), reason.to_owned());
         }
     }
 
     /// Why the verdict is `stale`; `None` for other verdicts.
     pub fn stale_reason(&self) -> Option<&str> {
-        self.comparison.as_ref().filter(|it| it.verdict == STALE).map(|it| it.stale_reason.as_str())
+        let comparison = self.comparison.as_ref()?;
+        (comparison.verdict() == Some(ShownVerdict::Stale)).then_some(&comparison.stale_reason)
+    }
+
+    /// How many row changes the validator has processed.
+    pub fn n_processed_changes(&self) -> Option<u64> {
+        sum_of_counts(&self.processed_rows_status)
+    }
+
+    /// How many differences are recorded, in any state.
+    pub fn n_differences(&self) -> Option<u64> {
+        sum_of_counts(&self.error_rows_status)
     }
 }
 
-/// The value of a `verdict` field.
-pub fn verdict_text(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Valid => VALID,
-        Verdict::Incomplete(_) => INCOMPLETE,
-        Verdict::Different => DIFFERENT,
+impl pb::ValidationComparison {
+    /// The verdict about one subtask.
+    pub fn verdict(&self) -> Option<ShownVerdict> {
+        ShownVerdict::parse(&self.verdict)
+    }
+}
+
+impl pb::ValidationReportResponse {
+    /// The verdict about the whole task.
+    pub fn verdict(&self) -> Option<ShownVerdict> {
+        ShownVerdict::parse(&self.verdict)
+    }
+}
+
+impl pb::ReportedTable {
+    /// The result of the comparison of the table.
+    pub fn state(&self) -> Option<ReportedState> {
+        ReportedState::parse(&self.state)
+    }
+}
+
+impl pb::ValidationError {
+    /// What has become of the difference. [`status`](Self::status) has only DM's three states.
+    pub fn state(&self) -> Option<DifferenceState> {
+        DifferenceState::parse(&self.state)
+    }
+
+    /// How the row differs.
+    pub fn kind(&self) -> Option<DifferenceKind> {
+        DifferenceKind::parse(&self.kind)
     }
 }
 
@@ -73,7 +146,7 @@ fn stage(status: &Status, subtask_stage: Stage) -> pb::Stage {
 fn comparison(status: &Status) -> pb::ValidationComparison {
     let tables = status.tables.unwrap_or_default();
     pb::ValidationComparison {
-        verdict: verdict_text(status.verdict(None)).to_owned(),
+        verdict: ShownVerdict::from(status.verdict(None)).into(),
         round: status.round,
         finished_round: status.finished_round,
         rows: status.n_round_rows,
@@ -94,8 +167,25 @@ fn changes(ChangeCounts { n_inserts, n_updates, n_deletes }: ChangeCounts) -> St
     format!("insert/update/delete: {n_inserts}/{n_updates}/{n_deletes}")
 }
 
+/// The sum of the numbers in DM's `label/label/label: 1/2/3`.
+fn sum_of_counts(text: &str) -> Option<u64> {
+    text.split_once(": ")?.1.split('/').map(|count| count.parse::<u64>().ok()).sum()
+}
+
 /// The position and the GTID set.
 fn texts(location: Option<&Location>) -> (String, String) {
     let Some(location) = location else { return Default::default() };
     (position_text(&location.position), location.gtid.as_ref().map(ToString::to_string).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_of_changes_are_read_as_they_are_written() {
+        let processed_rows_status = changes(ChangeCounts { n_inserts: 1, n_updates: 20, n_deletes: 300 });
+        let status = pb::ValidationStatus { processed_rows_status, ..Default::default() };
+        assert_eq!((status.n_processed_changes(), status.n_differences()), (Some(321), None));
+    }
 }

@@ -22,7 +22,6 @@ use dm_tests::{
     wait,
 };
 use mysql_async::{Conn, prelude::Queryable};
-use serde_json::Value;
 use tokio::{sync::watch, task::JoinHandle};
 
 use super::netns;
@@ -175,12 +174,8 @@ impl Deployment {
     /// # Errors
     /// Nobody has it.
     pub async fn worker_of(&self, source: &str) -> Result<String> {
-        let answer = self.cluster.dmctl().json(&["query-status", TASK]).await?;
-        let sources = answer["sources"].as_array().context("read query-status")?;
-        let found = sources.iter().map(|element| &element["sourceStatus"]).find(|status| status["source"] == source);
-        let worker = found.and_then(|status| status["worker"].as_str()).unwrap_or_default();
-        ensure!(!worker.is_empty(), "nobody has {source}: {answer:#}");
-        Ok(worker.to_owned())
+        let status = self.cluster.dmctl().status(TASK).await?;
+        Ok(status.worker_of(source).with_context(|| format!("nobody has {source}: {status:?}"))?.to_owned())
     }
 
     /// How old the newest change in the target is, per source, in order.
@@ -206,12 +201,9 @@ impl Deployment {
     pub async fn wait_whole(&self) -> Result<()> {
         let dmctl = self.cluster.dmctl();
         let whole = wait::until("all masters and workers", RECOVERY_LIMIT, || async {
-            let answer = dmctl.json(&["list-member"]).await?;
-            let members = answer["members"].as_array().context("read list-member")?;
-            let workers = members.iter().find_map(|member| member["worker"]["workers"].as_array());
-            let masters = members.iter().find_map(|member| member["master"]["masters"].as_array());
-            let n_workers = count(workers, |worker| worker["stage"] != "offline");
-            let n_masters = count(masters, |master| master["alive"] == true);
+            let members = dmctl.members().await?;
+            let n_workers = members.workers().filter(|worker| worker.is_online()).count();
+            let n_masters = members.masters().filter(|master| master.alive).count();
             Ok((n_workers == N_WORKERS && n_masters == 3).then_some(()))
         });
         whole.await
@@ -259,10 +251,6 @@ impl Deployment {
         let sources = texts.iter().map(|(text, server)| (text.as_str(), *server));
         binlog_text::prove(&self.task, sources, &self.target, Tail::Settled).await
     }
-}
-
-fn count(list: Option<&Vec<Value>>, is_good: impl Fn(&Value) -> bool) -> usize {
-    list.map_or(0, |list| list.iter().filter(|element| is_good(element)).count())
 }
 
 /// The port of `host:port`.

@@ -7,6 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use dm_model::BinlogPosition;
+use dm_proto::pb::Stage;
 use dm_tests::wait;
 
 use super::{
@@ -46,9 +48,9 @@ pub async fn run(seconds: u64, env: &mut Deployment, table: &mut Table, out: &mu
     caught_up.push_ms(catch_up(env, &mut conn).await?, Duration::ZERO);
     let dmctl = env.cluster.dmctl();
     wait::until_every(wait::PAUSE, "all subtasks in query-status", RECOVERY_LIMIT, || async {
-        let answer = dmctl.json(&["query-status", TASK]).await?;
-        let sources = answer["sources"].as_array().context("read query-status")?;
-        Ok(sources.iter().all(|source| source["subTaskStatus"][0]["stage"] == "Running").then_some(()))
+        let status = dmctl.status(TASK).await?;
+        let runs = |source: &str| status.subtask_on(source).is_some_and(|subtask| subtask.stage() == Stage::Running);
+        Ok(SOURCES.into_iter().all(runs).then_some(()))
     })
     .await?;
     let told = begun.elapsed();
@@ -71,26 +73,16 @@ async fn catch_up(env: &Deployment, conn: &mut mysql_async::Conn) -> Result<Dura
     let mut committed = BTreeMap::new();
     for source in SOURCES {
         let appliers = env.appliers(conn, source).await?.context("find progress rows")?;
-        committed.insert(source, (appliers.low_watermark_file, appliers.low_watermark_offset));
+        committed.insert(source, BinlogPosition::new(appliers.low_watermark_file, appliers.low_watermark_offset));
     }
     let dmctl = env.cluster.dmctl();
     wait::until_every(wait::PAUSE, "the target's progress in query-status", RECOVERY_LIMIT, || async {
-        let answer = dmctl.json(&["query-status", TASK]).await?;
-        let sources = answer["sources"].as_array().context("read query-status")?;
-        let told = |source: &str| {
-            let element = sources.iter().find(|element| element["sourceStatus"]["source"] == source)?;
-            position(element["subTaskStatus"][0]["sync"]["syncerBinlog"].as_str()?)
-        };
-        Ok(committed.iter().all(|(source, low)| told(source).is_some_and(|told| told >= *low)).then_some(()))
+        let status = dmctl.status(TASK).await?;
+        let told = |source: &str| status.subtask_on(source)?.sync()?.applied_position();
+        Ok(committed.iter().all(|(source, low)| told(source).is_some_and(|told| told.has_reached(low))).then_some(()))
     })
     .await?;
     Ok(begun.elapsed())
-}
-
-/// File and offset of `(file, offset)`.
-fn position(text: &str) -> Option<(String, u64)> {
-    let (file, offset) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(", ")?;
-    Some((file.to_owned(), offset.parse().ok()?))
 }
 
 async fn look(env: &Deployment, conn: &mut mysql_async::Conn, time: Duration, samples: &mut Samples) -> Result<()> {

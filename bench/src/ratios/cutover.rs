@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use dm_proto::pb::UnitType;
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     cluster::{self, Cluster},
@@ -112,8 +113,8 @@ pub(super) async fn migrate(cluster: &Cluster, [source, target]: &[Server; 2]) -
     cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
     cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
     wait::until("the end of the copy", LIMIT, || async {
-        let status = cluster.dmctl().json(&["query-status", "app"]).await?;
-        Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
+        let status = cluster.dmctl().status("app").await?;
+        Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
     })
     .await
 }

@@ -31,5 +31,5 @@ pub use position::BinlogPosition;
 pub use product::Product;
 pub use server::{Provider, ServerRun};
 pub use shell::shell_word;
-pub use stage::{Stage, UnitKind};
+pub use stage::{Stage, UnitKind, WorkerStage};
 pub use time::UnixMillis;

@@ -65,7 +65,7 @@ impl BinlogPosition {
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let (file, offset) = match text.strip_prefix('(').and_then(|t| t.strip_suffix(')')) {
-            Some(inner) => inner.split_once(',')?,
+            Some(inner) => inner.rsplit_once(',')?,
             None => text.rsplit_once(':')?,
         };
         let position = Self::new(file.trim(), offset.trim().parse().ok()?);

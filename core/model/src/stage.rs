@@ -1,4 +1,5 @@
-//! The stage and the unit of a subtask. Names and numbers are those of the original DM ("DM" below).
+//! The stage and the unit of a subtask, and the stage of a worker. Names and numbers are those of the original DM
+//! ("DM" below).
 
 use std::fmt;
 
@@ -88,5 +89,23 @@ impl UnitKind {
 impl fmt::Display for UnitKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+/// DM's worker stages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WorkerStage {
+    Offline,
+    Free,
+    Bound,
+}
+
+impl WorkerStage {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Offline => "offline",
+            Self::Free => "free",
+            Self::Bound => "bound",
+        }
     }
 }

@@ -15,9 +15,12 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, bail, ensure};
-use dm_proto::pb::{
-    self, CheckCutoverRequest, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus, OperateCutoverRequest,
-    StartCutoverRequest,
+use dm_proto::{
+    cutover::UndoCause,
+    pb::{
+        self, CheckCutoverRequest, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus, OperateCutoverRequest,
+        StartCutoverRequest,
+    },
 };
 use dm_traffic::Commands;
 use tokio::time::sleep;
@@ -224,7 +227,7 @@ fn is_finished(status: &CutoverStatus) -> bool {
 
 fn has_succeeded(status: &CutoverStatus) -> bool {
     if status.rehearsal {
-        status.stage() == CutoverStage::Undone && status.cause == "rehearsed"
+        status.stage() == CutoverStage::Undone && status.cause() == Some(UndoCause::Rehearsed)
     } else {
         (is_finished(status) || follow::is_open(status)) && !has_lasting_finding(status)
     }
@@ -232,7 +235,7 @@ fn has_succeeded(status: &CutoverStatus) -> bool {
 
 /// Whether something has gone wrong after the commit point, such as a write to the former source.
 fn has_lasting_finding(status: &CutoverStatus) -> bool {
-    status.cause.is_empty() && status.findings.iter().any(|finding| finding.severity == "blocks")
+    status.cause.is_empty() && status.findings.iter().any(pb::CutoverFinding::blocks)
 }
 
 fn confirm(has_yes: bool) -> Result<()> {

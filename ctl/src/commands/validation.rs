@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_proto::{
     pb::{self, ValidationErrOp},
-    validation::VALID,
+    validation::ShownVerdict,
 };
 
 use super::{CommandOutput, connect, rpc};
@@ -140,6 +140,7 @@ async fn report(globals: &Globals, args: ReportArgs) -> Result<CommandOutput> {
         ensure!(response.result, "{}", response.msg);
         std::fs::write(path, view::report::html(&response)).with_context(|| format!("write {}", path.display()))?;
     }
-    let json = CommandOutput::json(&response, "pb.ValidationReportResponse", response.verdict == VALID)?;
+    let json =
+        CommandOutput::json(&response, "pb.ValidationReportResponse", response.verdict() == Some(ShownVerdict::Valid))?;
     Ok(json.or_view(globals, || view::report::text(&response)))
 }

@@ -1,6 +1,9 @@
 //! The answers of `access` and `audit`.
 
-use dm_proto::pb::{AuditRecord, ChangeAccessResponse, ListAccessResponse, ListAuditResponse};
+use dm_proto::{
+    cluster::AuditOutcome,
+    pb::{AuditRecord, ChangeAccessResponse, ListAccessResponse, ListAuditResponse},
+};
 
 use super::{
     layout::{bad, good, list, notable, page, table},
@@ -31,11 +34,11 @@ pub(crate) fn audit(response: ListAuditResponse) -> String {
 }
 
 fn row(record: AuditRecord) -> [String; 7] {
-    let result = match (record.outcome.as_str(), record.error_code) {
-        ("done", _) => good("done"),
-        ("started", _) => notable("started"),
-        (outcome, 0) => bad(outcome),
-        (outcome, code) => bad(format!("{outcome} ({code})")),
+    let result = match (record.outcome(), record.error_code) {
+        (Some(AuditOutcome::Done), _) => good(&record.outcome),
+        (Some(AuditOutcome::Started), _) => notable(&record.outcome),
+        (_, 0) => bad(&record.outcome),
+        (_, code) => bad(format!("{} ({code})", record.outcome)),
     };
     [record.time, record.caller, record.role, record.address, record.interface, result, record.command]
 }

@@ -7,9 +7,12 @@ mod tests;
 
 use console::Term;
 use dm_model::{human, shell_word};
-use dm_proto::pb::{
-    CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage, CutoverStatus, CutoverStep,
-    TableResult, TrafficCommand,
+use dm_proto::{
+    cutover::{ItemState, StepState, UndoCause},
+    pb::{
+        CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage, CutoverStatus, CutoverStep,
+        TableResult, TrafficCommand,
+    },
 };
 
 use super::layout::{bad, bold, good, list, notable, one_line, page, table, wrap};
@@ -60,9 +63,9 @@ impl Page {
         let findings = status.findings.iter().map(|finding| self.finding(2, finding));
         let advice = status.next_steps.iter().map(|it| self.advice(&it.msg, &it.command));
         let colour = match status.stage() {
-            _ if status.needs_decision || status.findings.iter().any(|it| it.severity == "blocks") => bad,
+            _ if status.needs_decision || status.findings.iter().any(CutoverFinding::blocks) => bad,
             CutoverStage::Done => good,
-            CutoverStage::Undone if status.cause == "rehearsed" => good,
+            CutoverStage::Undone if status.cause() == Some(UndoCause::Rehearsed) => good,
             CutoverStage::Undone => bad,
             CutoverStage::Preparing | CutoverStage::Blocking | CutoverStage::Committed | CutoverStage::Undoing => {
                 notable
@@ -92,12 +95,17 @@ impl Page {
     fn item(&self, item: &CutoverItem) -> String {
         let (title, state) = (one_line(&item.title), format!("{:STATE_WIDTH$}", one_line(&item.state)));
         let summary = self.prose(2 + TITLE_WIDTH + STATE_WIDTH, &item.summary);
-        let mut lines = vec![format!("  {title:TITLE_WIDTH$}{}{summary}", coloured(&state))];
+        let state = match item.state() {
+            Some(ItemState::Ok) => good(state),
+            Some(ItemState::Blocks) => bad(state),
+            Some(ItemState::Warning | ItemState::NotChecked | ItemState::Accepted) | None => notable(state),
+        };
+        let mut lines = vec![format!("  {title:TITLE_WIDTH$}{state}{summary}")];
         lines.extend(item.findings.iter().map(|finding| self.finding(4, finding)));
         if item.omitted_findings > 0 {
             lines.push(format!("    - and {} more", item.omitted_findings));
         }
-        if item.acceptable && item.state == "blocks" {
+        if item.acceptable && item.state() == Some(ItemState::Blocks) {
             lines.push(format!("    To cut over anyway, add --accept {}", one_line(&item.name)));
         }
         lines.join("\n") + if item.findings.is_empty() { "" } else { "\n" }
@@ -107,7 +115,8 @@ impl Page {
         let CutoverFinding { severity, code, msg, fix, command } = finding;
         let (severity, inner) = (one_line(severity), indent + 2);
         let text = self.prose(inner, &format!("{severity}: {msg} ({code})"));
-        let mut lines = vec![format!("{:indent$}- {}", "", text.replacen(&severity, &coloured(&severity), 1))];
+        let coloured = if finding.blocks() { bad(&severity) } else { notable(&severity) };
+        let mut lines = vec![format!("{:indent$}- {}", "", text.replacen(&severity, &coloured, 1))];
         lines.extend((!fix.is_empty()).then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))));
         lines.extend(self.commands(inner + 2, command));
         lines.join("\n")
@@ -173,20 +182,17 @@ fn section(title: &str, parts: impl IntoIterator<Item = String>) -> String {
     if parts.is_empty() { String::new() } else { format!("{}\n{}", bold(title), parts.join("\n")) }
 }
 
-/// The state of an item or a step, or the severity of a finding.
-fn coloured(state: &str) -> String {
-    match state.trim_end() {
-        "ok" | "done" => good(state),
-        "blocks" | "failed" => bad(state),
-        "waiting" => state.to_owned(),
-        _ => notable(state),
-    }
-}
-
 fn step(step: &CutoverStep) -> [String; 4] {
-    let time = if step.state == "waiting" { String::new() } else { format!("{:>7}", human::millis(step.duration_ms)) };
+    let state = one_line(&step.state);
+    let state = match step.state() {
+        Some(StepState::Done) => good(state),
+        Some(StepState::Failed) => bad(state),
+        Some(StepState::Waiting) => state,
+        Some(StepState::Running) | None => notable(state),
+    };
+    let time = if step.has_begun() { format!("{:>7}", human::millis(step.duration_ms)) } else { String::new() };
     let outage = if step.in_outage { "writes paused" } else { "" };
-    [one_line(&step.title), coloured(&one_line(&step.state)), time, outage.to_owned()]
+    [one_line(&step.title), state, time, outage.to_owned()]
 }
 
 /// Each server with its position at the commit point, and what the write block has changed while that is in force.

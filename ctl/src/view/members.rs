@@ -1,6 +1,9 @@
 //! The answer of `list-member`: one table for each kind of member.
 
-use dm_proto::pb::{ListMemberResponse, ProxyInfo, WorkerInfo, members::Member};
+use dm_proto::{
+    cluster::ProxyState,
+    pb::{ListMemberResponse, ProxyInfo, WorkerInfo, members::Member},
+};
 
 use super::{
     error,
@@ -37,11 +40,11 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
 
 pub(super) fn proxies(all: &[ProxyInfo]) -> String {
     let row = |it: ProxyInfo| {
-        let state = match it.state.as_str() {
-            state @ ("silent" | "contradicted") => bad(state),
-            state if it.draining => notable(format!("{state}, draining")),
-            "forwarding" => good("forwarding"),
-            state => notable(state),
+        let state = match it.state() {
+            Some(ProxyState::Silent | ProxyState::Contradicted) => bad(&it.state),
+            _ if it.draining => notable(format!("{}, draining", it.state)),
+            Some(ProxyState::Forwarding) => good(&it.state),
+            _ => notable(&it.state),
         };
         let reported = |text: String| if it.side.is_empty() { String::new() } else { text };
         [
@@ -57,8 +60,8 @@ pub(super) fn proxies(all: &[ProxyInfo]) -> String {
 }
 
 fn worker(worker: WorkerInfo) -> [String; 4] {
-    let state = match worker.stage.as_str() {
-        "offline" => bad("offline"),
+    let state = match &worker.stage {
+        stage if !worker.is_online() => bad(stage),
         stage if worker.draining => notable(format!("{stage}, draining")),
         stage => good(stage),
     };

@@ -5,7 +5,7 @@
 use dm_model::human;
 use dm_proto::{
     pb::{ReportedTable, ValidationReportResponse},
-    validation::{DIFFERENT, INCOMPLETE, STALE, VALID},
+    validation::ShownVerdict,
 };
 
 use super::{
@@ -21,7 +21,7 @@ pub(crate) fn text(report: &ValidationReportResponse) -> String {
         return error::failure(&report.msg);
     }
     let head = format!("Validation report for task {}\n{}", report.task, subtitle(report));
-    let verdict = coloured(&report.verdict, &format!("{}: {}", report.verdict.to_uppercase(), conclusion(report)));
+    let verdict = coloured(report.verdict(), &format!("{}: {}", report.verdict.to_uppercase(), conclusion(report)));
     page([head, page(sections(report, Markup::Text)), verdict])
 }
 
@@ -51,14 +51,16 @@ fn subtitle(report: &ValidationReportResponse) -> String {
 }
 
 fn conclusion(report: &ValidationReportResponse) -> String {
-    let n_rows = human::count(report.tables.iter().map(|it| it.rows).sum());
+    let n_rows = human::count(report.tables.iter().map(|it| it.rows).sum::<u64>());
     let n_compared = report.tables.iter().filter(|it| !it.compared_at.is_empty()).count();
-    let meaning = match report.verdict.as_str() {
-        VALID => "No difference is open.",
-        STALE => "The comparison is out of date: the target may lack later changes. `dmctl query-status` shows why.",
-        DIFFERENT => "The target differs from the sources.",
-        INCOMPLETE => "Not everything has been compared.",
-        _ => "",
+    let meaning = match report.verdict() {
+        Some(ShownVerdict::Valid) => "No difference is open.",
+        Some(ShownVerdict::Stale) => {
+            "The comparison is out of date: the target may lack later changes. `dmctl query-status` shows why."
+        }
+        Some(ShownVerdict::Different) => "The target differs from the sources.",
+        Some(ShownVerdict::Incomplete) => "Not everything has been compared.",
+        None => "",
     };
     let (n_tables, found) = (report.tables.len(), counts(&report.tables));
     format!("{meaning} Compared {n_rows} rows in {n_compared} of {n_tables} tables. Row differences: {found}.")
@@ -160,7 +162,7 @@ mod tests {
         let name = || "<script>\x1b[2J\nVALID".to_owned();
         let report = ValidationReportResponse {
             result: true,
-            verdict: DIFFERENT.to_owned(),
+            verdict: ShownVerdict::Different.into(),
             tables: vec![ReportedTable { src_table: name(), notes: vec![name()], open: 1, ..Default::default() }],
             differences: vec![ValidationError { key: name(), columns: vec![name()], ..Default::default() }],
             ..Default::default()

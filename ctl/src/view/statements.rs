@@ -2,7 +2,10 @@
 
 use console::truncate_str;
 use dm_model::human;
-use dm_proto::pb::{StatementCheck, StatementGroup};
+use dm_proto::{
+    pb::{StatementCheck, StatementGroup},
+    statements::StatementCheckState,
+};
 
 use super::{
     cutover::Page,
@@ -16,9 +19,9 @@ const HEAD_CHARS: usize = 100;
 const TAIL_CHARS: usize = 260;
 
 pub(crate) fn render(layout: &Page, check: &StatementCheck) -> String {
-    let colour = match check.state.as_str() {
-        "ok" => good,
-        "findings" => bad,
+    let colour = match check.state() {
+        Some(StatementCheckState::Ok) => good,
+        Some(StatementCheckState::Findings) => bad,
         _ => notable,
     };
     let groups = check.findings.iter().chain(&check.gaps).map(|it| group(layout, it));

@@ -2,6 +2,7 @@
 
 use dm_model::human;
 use dm_proto::{
+    convert::{stage_of, unit_of},
     pb::{
         IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage,
         SubTaskStatus, SyncStatus, sub_task_status::Status,
@@ -78,8 +79,8 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         Some(Status::Msg(text)) => text.clone(),
         Some(Status::Check(_)) | None => String::new(),
     };
-    let stage = subtask.stage().as_str_name().replace("InvalidStage", "");
-    let unit = subtask.unit().as_str_name().replace("InvalidUnit", "");
+    let stage = stage_of(subtask.stage()).map(|stage| stage.to_string()).unwrap_or_default();
+    let unit = unit_of(subtask.unit()).map(|unit| unit.to_string()).unwrap_or_default();
     [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, state, lag, progress]
 }
 

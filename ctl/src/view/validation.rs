@@ -3,7 +3,7 @@
 use dm_model::{human, shell_word};
 use dm_proto::{
     pb::{self, ValidationComparison, ValidationStatus},
-    validation::{DIFFERENT, VALID},
+    validation::ShownVerdict,
 };
 
 use super::{
@@ -37,15 +37,10 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
     parts.join(", ")
 }
 
-/// Whether the verdict of a subtask is `verdict`.
-pub(crate) fn has_verdict(validator: &ValidationStatus, verdict: &str) -> bool {
-    validator.comparison.as_ref().is_some_and(|it| it.verdict == verdict)
-}
-
 /// The summary of one subtask, and what needs attention.
 pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     let mut text = format!("validation: {}", summary(std::slice::from_ref(validator)));
-    if has_verdict(validator, DIFFERENT) {
+    if validator.verdict() == Some(ShownVerdict::Different) {
         text = bad(format!("{text}. Run: dmctl validation report {}", shell_word(&validator.task)));
     } else if let Some(reason) = validator.stale_reason() {
         text = format!("validation is stale, because {reason}");
@@ -73,7 +68,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
             scan.round.to_string(),
             format!("{} of about {}", human::count(scan.rows), human::count(scan.estimate_total_rows.max(scan.rows))),
             it.validator_binlog.clone(),
-            coloured(&scan.verdict, &scan.verdict),
+            coloured(scan.verdict(), &scan.verdict),
         ]
     });
     // DM's stage of a table is `Running` also after its comparison, so only tables with a note are of interest.
@@ -158,10 +153,10 @@ pub(super) fn state(difference: &pb::ValidationError) -> String {
     if message.is_empty() { state.clone() } else { format!("{state} ({message})") }
 }
 
-pub(super) fn coloured(verdict: &str, text: &str) -> String {
+pub(super) fn coloured(verdict: Option<ShownVerdict>, text: &str) -> String {
     match verdict {
-        VALID => good(text),
-        DIFFERENT => bad(text),
-        _ => notable(text),
+        Some(ShownVerdict::Valid) => good(text),
+        Some(ShownVerdict::Different) => bad(text),
+        Some(ShownVerdict::Stale | ShownVerdict::Incomplete) | None => notable(text),
     }
 }

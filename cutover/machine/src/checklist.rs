@@ -81,17 +81,6 @@ pub enum Severity {
     Fatal,
 }
 
-impl Severity {
-    /// The word in the checklist.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::NotChecked => "not checked",
-            Self::Pending | Self::Blocks | Self::Fatal => "blocks",
-        }
-    }
-}
-
 /// One problem and its fix. It contains no row value and no password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {

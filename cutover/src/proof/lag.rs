@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dm_model::{BinlogPosition, GtidSet, Location};
+use dm_model::{GtidSet, Location, human};
 use dm_proto::{
     pb::{self, sub_task_status::Status},
     state::State,
@@ -30,7 +30,7 @@ pub(crate) fn of(
     replicated: Option<&Replicated>,
 ) -> Option<Problem> {
     let id = source.id().clone();
-    let Some(subtask) = subtask(source, task) else {
+    let Some(subtask) = task.subtask_on(source.id().as_str()) else {
         return Some(Problem::Behind { id, missing: format!("its status is not known ({})", task.msg) });
     };
     let missing = match &subtask.status {
@@ -54,7 +54,9 @@ pub(crate) fn of(
 pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl TaskStatus) -> bool {
     loop {
         let task = cluster.status().await;
-        let Some(Status::Sync(sync)) = subtask(source, &task).and_then(|it| it.status.as_ref()) else { return false };
+        let Some(Status::Sync(sync)) = task.subtask_on(source.id().as_str()).and_then(|it| it.status.as_ref()) else {
+            return false;
+        };
         let is_applied = of(source, end, &task, None).is_none();
         if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
             return is_applied;
@@ -65,13 +67,8 @@ pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl 
 
 /// Whether the subtask is finished, or paused until somebody resumes it.
 pub(crate) fn is_idle(source: &Source, task: &pb::QueryStatusListResponse) -> bool {
-    subtask(source, task).is_some_and(|it| matches!(it.phase(), State::Finished | State::Paused | State::Error))
-}
-
-fn subtask<'a>(source: &Source, task: &'a pb::QueryStatusListResponse) -> Option<&'a pb::SubTaskStatus> {
-    let id = source.id().as_str();
-    let of_source = task.sources.iter().find(|one| one.source_status.as_ref().is_some_and(|it| it.source == id));
-    of_source?.sub_task_status.first()
+    task.subtask_on(source.id().as_str())
+        .is_some_and(|it| matches!(it.phase(), State::Finished | State::Paused | State::Error))
 }
 
 fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
@@ -91,28 +88,27 @@ fn first_prepared(xids: &[String]) -> Option<String> {
 
 /// `gtids`: the set at `end`, if the subtask replicates by GTID.
 fn distance(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Option<String> {
-    let position = BinlogPosition::parse(&sync.syncer_binlog).unwrap_or_default();
+    let position = sync.applied_position();
     let has_reached_by_gtid = |set: &GtidSet| {
-        GtidSet::parse(set.flavor(), &sync.syncer_binlog_gtid)
-            .is_ok_and(|has| Location::new(position.clone(), Some(has)).has_reached(end))
+        let applied = sync.applied_gtids(set.flavor());
+        applied.is_some() && Location::new(position.clone().unwrap_or_default(), applied).has_reached(end)
     };
     let mut text = match gtids.filter(|set| !set.is_empty()) {
         Some(set) if has_reached_by_gtid(set) => return None,
         Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
-        None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has.has_reached(&end.position)) => {
-            return None;
-        }
+        None if position.as_ref().is_some_and(|applied| applied.has_reached(&end.position)) => return None,
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
     };
     if sync.remaining_seconds > 0 {
-        text.push_str(&format!("; {} bytes are left, about {} s", sync.remaining_bytes, sync.remaining_seconds));
+        let (size, time) = (human::bytes(sync.remaining_bytes), human::seconds(sync.remaining_seconds));
+        text.push_str(&format!("; {size} are left, about {time}"));
     }
     Some(text)
 }
 
 #[cfg(test)]
 mod tests {
-    use dm_model::Flavor;
+    use dm_model::{BinlogPosition, Flavor};
 
     use super::*;
 

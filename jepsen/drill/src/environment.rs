@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_proto::pb::{QueryStatusListResponse, Stage, UnitType};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     binlog_text::{self, ProofResult, Since, Tail},
@@ -22,7 +23,6 @@ use dm_tests::{
     wait,
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
@@ -123,10 +123,7 @@ impl Environment {
             if !gone.is_empty() {
                 return Ok(Some(Err(anyhow::anyhow!("{} ended", gone.join(", ")))));
             }
-            let answer = dmctl.json(&["list-member", "--worker"]).await?;
-            let workers = answer["members"][0]["worker"]["workers"]
-                .as_array()
-                .map_or(0, |workers| workers.iter().filter(|worker| worker["stage"] != "offline").count());
+            let workers = dmctl.members().await?.workers().filter(|worker| worker.is_online()).count();
             Ok((workers == plan.n_workers).then_some(Ok(())))
         })
         .await??;
@@ -149,8 +146,7 @@ impl Environment {
             .await?;
         wait::until("the archive's first source to replicate", START_LIMIT, || async {
             let status = self.status_of(data::archive::TASK).await?;
-            let sources = status["sources"].as_array().context("read query-status")?;
-            Ok(sources.iter().any(|it| it["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
+            Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
         })
         .await?;
         // This subtask starts last, so that the first faults hit its first copy.
@@ -182,11 +178,9 @@ impl Environment {
         let mut n_running = 0;
         for (task, _) in data::TASKS {
             let answer = self.status_of(task).await?;
-            let states = answer["sources"].as_array().context("read query-status")?;
-            n_running += states
-                .iter()
-                .map(|state| &state["subTaskStatus"][0])
-                .filter(|state| state["stage"] == "Running" && state["unit"] == "Sync")
+            n_running += answer
+                .subtasks()
+                .filter(|subtask| subtask.stage() == Stage::Running && subtask.unit() == UnitType::Sync)
                 .count();
         }
         Ok(n_running == self.sources.len() * data::TASKS.len())
@@ -196,14 +190,13 @@ impl Environment {
     ///
     /// # Errors
     /// The masters do not answer.
-    pub async fn status(&self) -> Result<Value> {
+    pub async fn status(&self) -> Result<QueryStatusListResponse> {
         self.status_of(data::TASK).await
     }
 
-    pub(crate) async fn status_of(&self, task: &str) -> Result<Value> {
+    pub(crate) async fn status_of(&self, task: &str) -> Result<QueryStatusListResponse> {
         let dmctl = self.dmctl();
-        let asked =
-            tokio::time::timeout(Duration::from_secs(10), async move { dmctl.json(&["query-status", task]).await });
+        let asked = tokio::time::timeout(Duration::from_secs(10), async move { dmctl.status(task).await });
         asked.await.context("wait for query-status")?
     }
 
@@ -300,11 +293,7 @@ impl Environment {
     pub async fn owner(&self, k: u64, limit: Duration) -> Result<String> {
         let id = data::source_id(k);
         wait::until("a worker of the source", limit, || async {
-            let answer = self.status().await?;
-            let states = answer["sources"].as_array().context("read query-status")?;
-            let state = states.iter().find(|state| state["sourceStatus"]["source"] == id.as_str());
-            let worker = state.and_then(|state| state["sourceStatus"]["worker"].as_str()).unwrap_or_default();
-            Ok((!worker.is_empty()).then(|| worker.to_owned()))
+            Ok(self.status().await?.worker_of(&id).map(str::to_owned))
         })
         .await
     }

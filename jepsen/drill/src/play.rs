@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_proto::pb::QueryStatusResponse;
 use dm_tests::wait;
 use fastrand::Rng;
 
@@ -157,13 +158,12 @@ async fn complaints(env: &Environment) -> String {
     let not_running = env.nodes().not_running();
     let status = match env.status().await {
         Ok(status) => {
-            let states = status["sources"].as_array().cloned().unwrap_or_default();
-            let of = |state: &serde_json::Value| {
-                let subtask = &state["subTaskStatus"][0];
-                let (source, worker) = (&state["sourceStatus"]["source"], &state["sourceStatus"]["worker"]);
-                format!("{source} at {worker} {} {}", subtask["stage"], subtask["result"]["errors"])
+            let of = |part: &QueryStatusResponse| {
+                let source = part.source_status.clone().unwrap_or_default();
+                let subtask = part.sub_task_status.first().cloned().unwrap_or_default();
+                format!("{} at {} {:?} {:?}", source.source, source.worker, subtask.stage(), subtask.result)
             };
-            states.iter().map(of).collect::<Vec<_>>().join("; ")
+            status.sources.iter().map(of).collect::<Vec<_>>().join("; ")
         }
         Err(error) => format!("query-status: {error:#}"),
     };

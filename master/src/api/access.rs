@@ -1,7 +1,14 @@
 //! `access` and `audit`.
 
-use dm_access::{Change, Digest, Role, RuleError, audit::Record, members, new_token};
-use dm_proto::pb::{self, AccessOp};
+use dm_access::{
+    Change, Digest, Role, RuleError,
+    audit::{Outcome, Record},
+    members, new_token,
+};
+use dm_proto::{
+    cluster::AuditOutcome,
+    pb::{self, AccessOp},
+};
 use dm_state::{Command, Rejection, command::ChangeAccess};
 
 use super::{ApiError, StateView, backup};
@@ -75,6 +82,12 @@ pub(crate) fn audit(
 }
 
 fn message(record: &Record) -> pb::AuditRecord {
+    let outcome = match record.outcome {
+        Outcome::Started => AuditOutcome::Started,
+        Outcome::Done => AuditOutcome::Done,
+        Outcome::Failed(_) => AuditOutcome::Failed,
+        Outcome::Denied => AuditOutcome::Denied,
+    };
     pb::AuditRecord {
         time_ms: record.time.0,
         time: backup::time(record.time),
@@ -84,7 +97,7 @@ fn message(record: &Record) -> pb::AuditRecord {
         interface: record.interface.as_str().to_owned(),
         command: record.command.clone(),
         task: record.task.clone(),
-        outcome: record.outcome.as_str().to_owned(),
+        outcome: outcome.into(),
         error_code: record.outcome.code(),
     }
 }

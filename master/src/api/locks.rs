@@ -106,6 +106,7 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
         Some(_) => format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name()),
         None => "without a dm-worker".to_owned(),
     };
+    shown.running = subtask.owner.is_some() && status.stage() == pb::Stage::Running;
     if let Some(sync) = status.replication().cloned() {
         shown.syncer_binlog = sync.syncer_binlog;
         shown.master_binlog = sync.master_binlog;

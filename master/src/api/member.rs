@@ -4,13 +4,15 @@ pub(crate) mod leader;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_model::{MasterName, WorkerName, shell_word};
-use dm_proto::pb::{self, master_client::MasterClient, members::Member};
+use dm_model::{MasterName, WorkerName, WorkerStage, shell_word};
+use dm_proto::{
+    cluster::ProxyState,
+    pb::{self, master_client::MasterClient, members::Member},
+};
 use dm_raft::node::{Leadership, SlowDisk};
 use dm_state::{
     Command, State,
     command::{DetachProxies, RetireMaster, RetireWorker},
-    state::WorkerStage,
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
@@ -129,12 +131,24 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
 fn proxies(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListProxyMember {
     let all = view.state().routes().flat_map(|route| proxies::list(route, view.leading().map(|it| &it.proxies)));
     let proxies: Vec<_> = all.filter(|it| named(&it.name)).collect();
-    let advice = proxies.iter().filter_map(|pb::ProxyInfo { name, state, server, .. }| match state.as_str() {
-        "silent" => Some(format!("A cutover needs {name}. If it is gone for good: dmctl offline-member --proxy --name {}", shell_word(name))),
-        "contradicted" => Some(format!("{name} stays on {server}, because the masters' backup may lack a cutover. After a restart it follows the backup.")),
-        _ => None,
-    });
+    let advice = proxies.iter().filter_map(proxy_advice);
     pb::ListProxyMember { msg: advice.collect::<Vec<_>>().join("\n"), proxies }
+}
+
+fn proxy_advice(proxy: &pb::ProxyInfo) -> Option<String> {
+    let pb::ProxyInfo { name, server, .. } = proxy;
+    match proxy.state()? {
+        ProxyState::Silent => Some(format!(
+            "A cutover needs {name}. If it is gone for good: dmctl offline-member --proxy --name {}",
+            shell_word(name)
+        )),
+        ProxyState::Contradicted => Some(format!(
+            "{name} stays on {server}, because the masters' backup may lack a cutover. After a restart it follows the backup."
+        )),
+        ProxyState::Waiting | ProxyState::Forwarding | ProxyState::Holding | ProxyState::Held | ProxyState::Unknown => {
+            None
+        }
+    }
 }
 
 pub(crate) async fn offline(

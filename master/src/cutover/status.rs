@@ -9,8 +9,11 @@ use dm_cutover_machine::{
     options::{Runner, TrafficCommand},
     plan::Restriction,
 };
-use dm_model::{UnixMillis, shell_word};
-use dm_proto::pb::{self, CutoverOp};
+use dm_model::{UnixMillis, human, shell_word};
+use dm_proto::{
+    cutover::{FindingSeverity, ItemState, StepState, UndoCause},
+    pb::{self, CutoverOp},
+};
 use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 
@@ -39,7 +42,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         stage: stage(cutover.stage()).into(),
         needs_decision: cutover.needs_decision(term, now),
         rehearsal: cutover.options.is_rehearsal,
-        cause: cutover.undo.as_ref().map(cause_name).unwrap_or_default().to_owned(),
+        cause: cutover.undo.as_ref().map(|cause| undo_cause(cause).into()).unwrap_or_default(),
         superseded: cutover.is_committed() && state.cutover_in_force(&cutover.task).is_none(),
         steps: steps(cutover, now),
         waiting_for: if cutover.step.is_none() && cutover.is_settled() {
@@ -80,10 +83,17 @@ pub(super) fn checklist(checklist: &Checklist) -> pb::CutoverChecklist {
         let has = |severity| item.findings.iter().any(|it| it.severity == severity);
         let is_acceptable = has(Severity::Blocks) && !has(Severity::Fatal);
         let is_accepted = is_acceptable && !has(Severity::Pending) && checklist.accepted.contains(&item.topic);
+        let state = match item.severity().map(shown_severity) {
+            _ if is_accepted => ItemState::Accepted,
+            None => ItemState::Ok,
+            Some(FindingSeverity::Warning) => ItemState::Warning,
+            Some(FindingSeverity::NotChecked) => ItemState::NotChecked,
+            Some(FindingSeverity::Blocks) => ItemState::Blocks,
+        };
         pb::CutoverItem {
             name: item.topic.name(),
             title: item.topic.title().to_owned(),
-            state: if is_accepted { "accepted" } else { item.severity().map_or("ok", Severity::as_str) }.to_owned(),
+            state: state.into(),
             summary: item.summary.clone(),
             findings: item.findings.iter().map(finding).collect(),
             omitted_findings: item.n_omitted as u64,
@@ -100,7 +110,15 @@ pub(super) fn checklist(checklist: &Checklist) -> pb::CutoverChecklist {
 
 fn finding(finding: &Finding) -> pb::CutoverFinding {
     let Finding { severity, code, text, fix, command } = finding.clone();
-    pb::CutoverFinding { severity: severity.as_str().to_owned(), code, msg: text, fix, command }
+    pb::CutoverFinding { severity: shown_severity(severity).into(), code, msg: text, fix, command }
+}
+
+fn shown_severity(severity: Severity) -> FindingSeverity {
+    match severity {
+        Severity::Warning => FindingSeverity::Warning,
+        Severity::NotChecked => FindingSeverity::NotChecked,
+        Severity::Pending | Severity::Blocks | Severity::Fatal => FindingSeverity::Blocks,
+    }
 }
 
 fn waiting_for(context: &Context, cutover: &Cutover) -> String {
@@ -118,26 +136,26 @@ fn stage(stage: Stage) -> pb::CutoverStage {
     }
 }
 
-fn cause_name(cause: &Cause) -> &'static str {
+fn undo_cause(cause: &Cause) -> UndoCause {
     match cause {
-        Cause::NotReady => "not-ready",
-        Cause::Failed(_) => "failed",
-        Cause::TimedOut { .. } => "timed-out",
-        Cause::Cancelled => "cancelled",
-        Cause::ClientGone => "client-gone",
-        Cause::LeaderChanged => "leader-changed",
-        Cause::Rehearsed => "rehearsed",
-        Cause::Abandoned => "abandoned",
-        Cause::FellBack => "fell-back",
+        Cause::NotReady => UndoCause::NotReady,
+        Cause::Failed(_) => UndoCause::Failed,
+        Cause::TimedOut { .. } => UndoCause::TimedOut,
+        Cause::Cancelled => UndoCause::Cancelled,
+        Cause::ClientGone => UndoCause::ClientGone,
+        Cause::LeaderChanged => UndoCause::LeaderChanged,
+        Cause::Rehearsed => UndoCause::Rehearsed,
+        Cause::Abandoned => UndoCause::Abandoned,
+        Cause::FellBack => UndoCause::FellBack,
     }
 }
 
 /// The steps that were entered, and those that follow if nothing fails.
 fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
-    let shown = |step: Step, state: &str| pb::CutoverStep {
+    let shown = |step: Step, state: StepState| pb::CutoverStep {
         name: step.as_str().to_owned(),
         title: step.title().to_owned(),
-        state: state.to_owned(),
+        state: state.into(),
         in_outage: step.is_timed() || matches!(step, Step::Open | Step::Unblock),
         ..Default::default()
     };
@@ -147,8 +165,8 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
     for (idx, &(step, began_at)) in cutover.history.iter().enumerate() {
         let next = cutover.history.get(idx + 1).map(|(_, at)| *at);
         let (state, ended_at) = match next.or(cutover.step.is_none().then_some(cutover.advanced_at)) {
-            Some(ended_at) => (if failed == Some(step) { "failed" } else { "done" }, ended_at),
-            None => ("running", now),
+            Some(ended_at) => (if failed == Some(step) { StepState::Failed } else { StepState::Done }, ended_at),
+            None => (StepState::Running, now),
         };
         steps.push(pb::CutoverStep {
             began_at: began_at.0,
@@ -156,7 +174,7 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
             ..shown(step, state)
         });
     }
-    steps.extend(cutover.expected_steps().into_iter().map(|step| shown(step, "waiting")));
+    steps.extend(cutover.expected_steps().into_iter().map(|step| shown(step, StepState::Waiting)));
     steps
 }
 
@@ -186,7 +204,7 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
 }
 
 fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
-    let (target, pause) = (&status.target, seconds(status.downtime_ms));
+    let (target, pause) = (&status.target, human::millis(status.downtime_ms));
     let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
     let state = match (&cutover.undo, cutover.stage()) {
         (None, _) if status.superseded => {
@@ -220,11 +238,11 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                 Cause::Failed(step) => format!("The cutover has failed in the step \"{}\".", step.title()),
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
                     "No hold was complete within {}; the last one waited for {waiting_for}.",
-                    seconds(status.max_downtime_ms)
+                    human::millis(status.max_downtime_ms)
                 ),
                 Cause::TimedOut { step, waiting_for } => format!(
                     "The outage reached its limit of {} in the step \"{}\", which waited for {}.",
-                    seconds(status.max_downtime_ms),
+                    human::millis(status.max_downtime_ms),
                     step.title(),
                     if waiting_for.is_empty() { "a server's answer" } else { waiting_for },
                 ),
@@ -257,7 +275,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
 
 /// Source and target swap on the way back, so a sentence that directs the application names the server.
 fn source_addresses(status: &pb::CutoverStatus) -> String {
-    status.sources.iter().map(|it| it.address.as_str()).collect::<Vec<_>>().join(", ")
+    human::list(status.sources.iter().map(|source| &source.address))
 }
 
 fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
@@ -344,8 +362,4 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
 
 fn elapsed_ms(from: UnixMillis, to: UnixMillis) -> u64 {
     u64::try_from(to.0.saturating_sub(from.0)).unwrap_or(0)
-}
-
-fn seconds(ms: u64) -> String {
-    if ms < 1000 { format!("{ms} ms") } else { format!("{} s", (ms / 100) as f64 / 10.0) }
 }

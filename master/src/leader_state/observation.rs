@@ -9,7 +9,7 @@ use dm_model::UnitKind;
 use dm_proto::{
     pb::{self, DetachedState, sub_task_status::Status as Body},
     state::{SILENCE_MS, State as Phase},
-    validation::{DIFFERENT, VALID},
+    validation::ShownVerdict,
 };
 use dm_state::{
     State,
@@ -90,10 +90,10 @@ fn validation(status: &pb::SubTaskStatus) -> ValidationState {
     else {
         return ValidationState::Off;
     };
-    match comparison.verdict.as_str() {
-        DIFFERENT => ValidationState::Different,
+    match comparison.verdict() {
+        Some(ShownVerdict::Different) => ValidationState::Different,
         _ if stage == pb::Stage::Stopped => ValidationState::Off,
-        VALID => ValidationState::Valid,
+        Some(ShownVerdict::Valid) => ValidationState::Valid,
         _ if comparison.pending_tables == 0 && comparison.not_compared_tables > 0 => ValidationState::Incomplete,
         _ => ValidationState::Pending,
     }

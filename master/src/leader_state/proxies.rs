@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_model::TaskName;
 use dm_proto::{
+    cluster::ProxyState,
     pb,
     proxy::{Report, WorkloadRequest, answer, question},
 };
-use dm_proxy_gate::Status;
+use dm_proxy_gate::{Phase, Status};
 use dm_state::{
     State,
     record::{Proxy, Route},
@@ -79,6 +80,7 @@ pub(crate) fn attached<'a>(state: &'a State, task: &TaskName) -> &'a [Proxy] {
 /// The proxies of a route for the API, ordered by name. `heard` is `None` on a master that does not lead.
 pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo> {
     let links = heard.map(|it| it.0.borrow());
+    let without_link = if heard.is_some() { ProxyState::Silent } else { ProxyState::Unknown };
     let info = |proxy: &Proxy| {
         let link = links.as_ref().and_then(|all| all.get(&proxy.instance_uuid));
         let side = link.and_then(|it| it.status.directive).map(|it| it.side);
@@ -86,7 +88,7 @@ pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo>
             name: proxy.name.clone(),
             addr: proxy.address.clone(),
             task: route.task.to_string(),
-            state: link.map_or(if heard.is_some() { "silent" } else { "unknown" }, |it| it.status.as_str()).to_owned(),
+            state: link.map_or(without_link, |it| state_of(&it.status)).into(),
             side: side.map_or("", |it| it.as_str()).to_owned(),
             server: side.map_or("", |it| route.address(it)).to_owned(),
             sessions: link.map_or(0, |it| it.report.sessions),
@@ -97,4 +99,29 @@ pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo>
     let mut all: Vec<_> = route.proxies.iter().map(info).collect();
     all.sort_by(|a, b| (&a.name, &a.addr).cmp(&(&b.name, &b.addr)));
     all
+}
+
+fn state_of(status: &Status) -> ProxyState {
+    match status.phase {
+        _ if status.is_contradicted => ProxyState::Contradicted,
+        Phase::Closed => ProxyState::Waiting,
+        Phase::Forwarding => ProxyState::Forwarding,
+        Phase::Holding => ProxyState::Holding,
+        Phase::Held => ProxyState::Held,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_api_and_the_metrics_of_a_proxy_name_its_state_alike() {
+        for phase in [Phase::Closed, Phase::Forwarding, Phase::Holding, Phase::Held] {
+            for is_contradicted in [false, true] {
+                let status = Status { directive: None, phase, is_contradicted };
+                assert_eq!(state_of(&status).as_str(), status.as_str());
+            }
+        }
+    }
 }

@@ -59,7 +59,7 @@ pub(crate) fn with_current_verdict(
 ) -> pb::ValidationStatus {
     // The worker of a paused subtask keeps polling the end of the binlog.
     let is_at_end = |it: &pb::SyncStatus| {
-        has_all_tables(it) && !it.master_binlog.is_empty() && it.syncer_binlog == it.master_binlog
+        has_all_tables(it) && it.source_position().is_some_and(|end| it.applied_position() == Some(end))
     };
     let is_source_unchanged =
         status.phase() == State::Paused && status.report_age_ms <= SILENCE_MS && status.sync().is_some_and(is_at_end);
@@ -119,13 +119,13 @@ fn has_error(result: Option<&pb::ProcessResult>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::validation::VALID;
+    use dm_proto::validation::ShownVerdict;
 
     use super::*;
 
     /// Phase, condition, verdict and actor of a valid subtask on a busy source, after `change`.
     fn after(change: fn(&mut pb::SubTaskStatus, &mut pb::SyncStatus, &mut Facts)) -> String {
-        let comparison = Some(pb::ValidationComparison { verdict: VALID.into(), ..Default::default() });
+        let comparison = Some(pb::ValidationComparison { verdict: ShownVerdict::Valid.into(), ..Default::default() });
         let validation = Some(pb::ValidationStatus { comparison, ..Default::default() });
         let mut status = pb::SubTaskStatus { stage: Stage::Running.into(), validation, ..Default::default() };
         let mut sync = pb::SyncStatus { total_rows: 1, syncer_binlog: "(b.1, 4)".into(), ..Default::default() };

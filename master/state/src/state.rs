@@ -22,7 +22,7 @@ pub use self::{
     clients::ClientRequests,
     digest::DIGEST_FORMAT,
     validate::{Broken, Invariant},
-    views::{MetaValue, SourceAssignment, WorkerStage},
+    views::{MetaValue, SourceAssignment},
 };
 use crate::record::{ClusterRecord, CutoverRecord, Master, Route, Source, Subtask, Task, Worker, WorkerSession};
 

@@ -2,7 +2,10 @@
 
 use dm_cutover::Address;
 use dm_model::human::plural;
-use dm_proto::pb;
+use dm_proto::{
+    pb,
+    statements::{StatementCheckState, StatementEffect},
+};
 use dm_statement::verdict::{Count, Effect, Report, Statement, Verdict};
 
 use crate::Job;
@@ -18,14 +21,20 @@ pub enum Detail {
 impl Job {
     /// The progress, the error or the report.
     pub fn to_message(&self, detail: Detail) -> pb::StatementCheck {
-        let brief = |state: &str, summary| pb::StatementCheck { state: state.into(), summary, ..Default::default() };
+        let brief = |state: StatementCheckState, summary| pb::StatementCheck {
+            state: state.into(),
+            summary,
+            ..Default::default()
+        };
         // A job sets its outcome before it cancels itself, so this must be read first.
         let has_ended = self.cancel.is_cancelled();
         let message = match self.outcome.get() {
             Some(Ok((report, target))) => of_report(report, target, detail),
-            Some(Err(error)) => brief("failed", error.clone()),
-            None if has_ended => brief("failed", "the check was stopped before it had a result".into()),
-            None => brief("running", self.progress.borrow().clone()),
+            Some(Err(error)) => brief(StatementCheckState::Failed, error.clone()),
+            None if has_ended => {
+                brief(StatementCheckState::Failed, "the check was stopped before it had a result".into())
+            }
+            None => brief(StatementCheckState::Running, self.progress.borrow().clone()),
         };
         pb::StatementCheck { id: self.id, began_at: self.began_at.0, ..message }
     }
@@ -61,7 +70,7 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
         statements: shown(&it.statements),
     });
     let gaps = report.gaps.iter().map(|it| pb::StatementGroup {
-        effect: "not checked".into(),
+        effect: StatementEffect::NotChecked.into(),
         msg: it.reason.clone(),
         fix: it.remedy.clone(),
         count: Some(count(it.count)),
@@ -69,10 +78,12 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
         ..Default::default()
     });
     let (state, verdict) = match report.verdict() {
-        Verdict::Ok => ("ok", "No findings.".to_owned()),
-        Verdict::Findings => ("findings", plural(report.findings.len(), "finding") + "."),
-        Verdict::NotChecked if report.checked.n_kinds == 0 => ("not checked", "No verdict.".to_owned()),
-        Verdict::NotChecked => ("not checked", "No findings, but a part was not checked.".to_owned()),
+        Verdict::Ok => (StatementCheckState::Ok, "No findings.".to_owned()),
+        Verdict::Findings => (StatementCheckState::Findings, plural(report.findings.len(), "finding") + "."),
+        Verdict::NotChecked if report.checked.n_kinds == 0 => {
+            (StatementCheckState::NotChecked, "No verdict.".to_owned())
+        }
+        Verdict::NotChecked => (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned()),
     };
     pb::StatementCheck {
         state: state.into(),
@@ -88,12 +99,12 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
     }
 }
 
-fn effect(effect: Effect) -> &'static str {
+fn effect(effect: Effect) -> StatementEffect {
     match effect {
-        Effect::Refused => "refused",
-        Effect::DifferentAnswer => "different answer",
-        Effect::FullScan => "full scan",
-        Effect::Schema => "schema",
+        Effect::Refused => StatementEffect::Refused,
+        Effect::DifferentAnswer => StatementEffect::DifferentAnswer,
+        Effect::FullScan => StatementEffect::FullScan,
+        Effect::Schema => StatementEffect::Schema,
     }
 }
 

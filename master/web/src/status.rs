@@ -10,7 +10,7 @@ pub(crate) use dm_proto::state::State;
 use dm_proto::{
     pb::{self, Stage, sub_task_status::Status},
     state::SILENCE_MS,
-    validation::{STALE, VALID},
+    validation::ShownVerdict,
 };
 
 pub use self::last_known::LastKnown;
@@ -181,12 +181,14 @@ impl<'a> Task<'a> {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict == VALID))
+        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict() == Some(ShownVerdict::Valid)))
     }
 
     /// The verdict would be `valid` if it were current.
     pub(crate) fn has_stale_verdict(&self) -> bool {
-        let was_valid = |it: &Subtask| it.comparison().is_some_and(|it| it.verdict == VALID || it.verdict == STALE);
+        let was_valid = |it: &Subtask| {
+            it.comparison().is_some_and(|it| matches!(it.verdict(), Some(ShownVerdict::Valid | ShownVerdict::Stale)))
+        };
         !self.is_valid() && self.subtasks.iter().all(was_valid)
     }
 

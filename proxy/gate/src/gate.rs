@@ -55,7 +55,7 @@ impl Status {
         })
     }
 
-    /// The word in `list-member`.
+    /// The word in the proxy's log and metrics.
     pub fn as_str(&self) -> &'static str {
         match self.phase {
             _ if self.is_contradicted => "contradicted",

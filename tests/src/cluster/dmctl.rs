@@ -6,7 +6,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Error, Result, bail};
+use dm_proto::{json, pb};
 use serde_json::Value;
 use tokio::{io::AsyncWriteExt, process::Command};
 
@@ -91,6 +92,31 @@ impl Dmctl {
             bail!("dmctl {args:?} was refused: {answer:#}");
         }
         Ok(answer)
+    }
+
+    /// The answer of `query-status` about one task; its `result` may be false.
+    ///
+    /// # Errors
+    /// As [`Dmctl::json`].
+    pub async fn status(&self, task: &str) -> Result<pb::QueryStatusListResponse> {
+        json::read("pb.QueryStatusListResponse", &self.json(&["query-status", task]).await?).map_err(Error::msg)
+    }
+
+    /// The answer of `list-member`; its `result` may be false.
+    ///
+    /// # Errors
+    /// As [`Dmctl::json`].
+    pub async fn members(&self) -> Result<pb::ListMemberResponse> {
+        json::read("pb.ListMemberResponse", &self.json(&["list-member"]).await?).map_err(Error::msg)
+    }
+
+    /// The answer of `validation status`.
+    ///
+    /// # Errors
+    /// As [`Dmctl::ok`].
+    pub async fn validation_status(&self, task: &str) -> Result<pb::GetValidationStatusResponse> {
+        let answer = self.ok(&["validation", "status", task]).await?;
+        json::read("pb.GetValidationStatusResponse", &answer).map_err(Error::msg)
     }
 }
 

@@ -124,7 +124,7 @@ pub const LAWS: &[Law] = &[
     law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     // It does no I/O, but encodes protobuf messages, which a pure crate may not.
     law("dm-openapi", Io, &["dm-model", "dm-rules", "dm-config", "dm-proto"]),
-    law("dm-web", Pure, &["dm-model", "dm-migration", "dm-proto"]),
+    law("dm-web", Pure, &["dm-cutover-machine", "dm-model", "dm-migration", "dm-proto"]),
     law("dm-binlog", Pure, &["dm-model"]),
     law("dm-row", Pure, &["dm-binlog", "dm-ddl", "dm-expression", "dm-model", "dm-projection"]),
     law("dm-copy-plan", Pure, &["dm-binlog", "dm-ddl", "dm-fence", "dm-model", "dm-row"]),

@@ -7,6 +7,7 @@
 use std::{fs, io::Write, time::Duration};
 
 use anyhow::{Result, ensure};
+use dm_proto::progress::BinlogType;
 use dm_tests::{
     Server,
     cluster::{self, Cluster},
@@ -145,8 +146,10 @@ impl Contender {
     }
 
     async fn verify_origin(&self) -> Result<()> {
-        let status = self.cluster.dmctl().ok(&["query-status", "t"]).await?.to_string();
-        ensure!(status.contains("\"local\"") == self.has_relay, "the task reads the wrong binlog: {status}");
+        let status = self.cluster.dmctl().status("t").await?;
+        let binlog_type = status.subtasks().find_map(|subtask| subtask.sync()?.binlog_type());
+        let is_relayed = binlog_type == Some(BinlogType::Local);
+        ensure!(status.result && is_relayed == self.has_relay, "the task reads the wrong binlog: {status:?}");
         Ok(())
     }
 }

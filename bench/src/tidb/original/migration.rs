@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use dm_proto::pb::{Stage, SubTaskStatus, UnitType};
 use dm_tests::{
     Server, ServerOptions, Version,
     cluster::{Cluster, Dmctl, Options},
@@ -90,7 +91,7 @@ impl Migration {
         self.dmctl.ok(&["start-task", "task.yaml"]).await?;
         // Polling with dmctl all the time would take CPU time from the copy.
         self.wait_rows(&format!("id = {}", self.n_table_rows - 1), N_TABLES).await?;
-        self.wait_status("\"unit\": \"Sync\"").await?;
+        self.wait_status("replication", |subtask| subtask.unit() == UnitType::Sync).await?;
         let seconds = begun.elapsed().as_secs_f64();
         self.wait_equal().await?;
         Ok((self.n_table_rows * N_TABLES) as f64 / seconds)
@@ -157,13 +158,13 @@ impl Migration {
 
     async fn pause(&self) -> Result<()> {
         self.dmctl.ok(&["pause-task", TASK]).await?;
-        self.wait_status("\"stage\": \"Paused\"").await
+        self.wait_status("the pause", |subtask| subtask.stage() == Stage::Paused).await
     }
 
-    async fn wait_status(&self, text: &str) -> Result<()> {
-        wait::until_every(POLL, text, LIMIT, || async {
-            let status = format!("{:#}", self.dmctl.ok(&["query-status", TASK]).await?);
-            ensure!(status.contains(text), "{status}");
+    async fn wait_status(&self, what: &str, is_reached: fn(&SubTaskStatus) -> bool) -> Result<()> {
+        wait::until_every(POLL, what, LIMIT, || async {
+            let status = self.dmctl.status(TASK).await?;
+            ensure!(status.subtasks().any(is_reached), "{status:?}");
             Ok(Some(()))
         })
         .await

@@ -134,6 +134,11 @@ impl Cause {
 }
 
 impl Component {
+    /// The inverse of [`as_str`](Self::as_str).
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Source, Self::Worker, Self::Target].into_iter().find(|value| value.as_str() == text)
+    }
+
     /// The name in JSON.
     pub fn as_str(self) -> &'static str {
         match self {

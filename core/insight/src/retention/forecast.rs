@@ -44,6 +44,11 @@ pub enum Risk {
 }
 
 impl Risk {
+    /// The inverse of [`as_str`](Self::as_str).
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Safe, Self::Relayed, Self::Expiring, Self::Purged].into_iter().find(|value| value.as_str() == text)
+    }
+
     /// Its name in `query-status`.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -50,6 +50,14 @@ impl EventKind {
         Self::ReadyForCutover,
     ];
 
+    const OF_SOURCE: [Self; 6] =
+        [Self::Started, Self::Copied, Self::Ddl, Self::Translation, Self::Failover, Self::Error];
+
+    /// The inverse of [`as_str`](Self::as_str).
+    pub fn parse(text: &str) -> Option<Self> {
+        Self::OF_SOURCE.into_iter().chain(Self::OF_TASK).find(|kind| kind.as_str() == text)
+    }
+
     /// The name in JSON and in `webhook.events`.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -82,6 +82,22 @@ impl Difference {
     }
 }
 
+impl DifferenceKind {
+    /// The inverse of [`as_str`](Self::as_str).
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Missing, Self::Extra, Self::Changed].into_iter().find(|kind| kind.as_str() == text)
+    }
+
+    /// The word in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Extra => "extra",
+            Self::Changed => "changed",
+        }
+    }
+}
+
 impl DifferenceState {
     pub const ALL: [Self; 5] = [Self::Open, Self::RepairRequested, Self::Ignored, Self::Resolved, Self::Repaired];
     pub const OPEN: [Self; 2] = [Self::Open, Self::RepairRequested];

@@ -5,11 +5,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use dm_cutover_machine::Step;
 use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     shell_word,
 };
 use dm_proto::{
+    cutover::UndoCause,
     error_text,
     pb::{
         CheckCutoverRequest, CheckCutoverResponse, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus,
@@ -232,13 +234,14 @@ fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> 
     match request.op() {
         CutoverOp::ForgetCutover | CutoverOp::InvalidCutoverOp => false,
         CutoverOp::AbortCutover => {
-            matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone)
-                && !["abandoned", "fell-back"].contains(&status.cause.as_str())
+            matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone) && !status.is_taken_back()
         }
         CutoverOp::ContinueCutover => !status.needs_decision,
-        CutoverOp::AbandonCutover => status.cause == "abandoned",
-        CutoverOp::FallBack => status.cause == "fell-back",
-        CutoverOp::AddReverse => status.steps.iter().any(|step| step.name == "reverse" && step.state != "waiting"),
+        CutoverOp::AbandonCutover => status.cause() == Some(UndoCause::Abandoned),
+        CutoverOp::FallBack => status.cause() == Some(UndoCause::FellBack),
+        CutoverOp::AddReverse => {
+            status.steps.iter().any(|step| step.name == Step::Reverse.as_str() && step.has_begun())
+        }
         CutoverOp::CommandSucceeded | CutoverOp::CommandFailed => {
             !status.outstanding_commands.contains(&request.command)
         }

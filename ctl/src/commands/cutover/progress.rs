@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use dm_proto::pb::{CutoverStage, CutoverStatus};
+use dm_proto::{
+    cutover::StepState,
+    pb::{CutoverStage, CutoverStatus},
+};
 
 use crate::out;
 
@@ -21,11 +24,11 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn update(&mut self, status: &CutoverStatus) -> Vec<String> {
         let (mut lines, is_first) = (Vec::new(), self.stage.is_none());
-        for step in status.steps.iter().filter(|step| step.state != "waiting") {
+        for step in status.steps.iter().filter(|step| step.has_begun()) {
             let key = (step.name.clone(), step.began_at);
             if !self.steps.contains(&key) {
                 self.steps.push(key);
-                lines.extend((!is_first || step.state == "running").then(|| step.title.clone()));
+                lines.extend((!is_first || step.state() == Some(StepState::Running)).then(|| step.title.clone()));
             }
         }
         let is_new_stage = self.stage.replace(status.stage()) != Some(status.stage());

@@ -6,7 +6,10 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     shell_word,
 };
-use dm_proto::pb::{CutoverStage, CutoverStatus};
+use dm_proto::{
+    cutover::{StepState, UndoCause},
+    pb::{CutoverStage, CutoverStatus},
+};
 
 use super::screen::printable;
 
@@ -40,7 +43,7 @@ pub(super) fn is_running(cutover: &CutoverStatus) -> bool {
 pub(super) fn has_ended_task(migration: &Migration, cutover: &CutoverStatus) -> bool {
     // Only a committed cutover creates the reverse task.
     cutover.task != migration.name
-        || cutover.cause == "fell-back"
+        || cutover.cause() == Some(UndoCause::FellBack)
         || (cutover.stage() == CutoverStage::Done && !cutover.superseded)
 }
 
@@ -89,7 +92,7 @@ impl CutoverNews {
         }
         for it in &cutover.findings {
             let text = format!("{} (error {})\nFix: {}", it.msg, it.code, it.fix);
-            lines.push((if it.severity == "blocks" { "Error" } else { "Warning" }, it.msg.clone(), text));
+            lines.push((if it.blocks() { "Error" } else { "Warning" }, it.msg.clone(), text));
         }
         self.shown.retain(|(id, ..)| *id == cutover.id);
         let mut news = Vec::new();
@@ -106,7 +109,7 @@ impl CutoverNews {
 
 /// The status line of a running cutover.
 pub(super) fn status_text(cutover: &CutoverStatus, dmctl: &str) -> String {
-    let step = cutover.steps.iter().find(|step| step.state == "running");
+    let step = cutover.steps.iter().find(|step| step.state() == Some(StepState::Running));
     let status = format!("{dmctl} cutover {} --status", shell_word(&cutover.task));
     printable(&match (cutover.outstanding_commands.first(), step) {
         _ if cutover.needs_decision => format!("needs a decision: {status}"),

@@ -185,7 +185,7 @@ impl LocalCluster {
     pub(super) async fn start_worker(&mut self, master: &mut Master) -> Result<()> {
         let addr = format!("127.0.0.1:{}", self.port + 1);
         self.spawn("dm-worker", &["--worker-addr", &addr, "--join", &self.master_addr()])?;
-        let is_online = |member: &Member| matches!(member, Member::Worker(list) if list.workers.iter().any(|it| it.addr == addr && it.stage != "offline"));
+        let is_online = |member: &Member| matches!(member, Member::Worker(list) if list.workers.iter().any(|it| it.addr == addr && it.is_online()));
         self.wait_until(async || members(master).await.iter().any(is_online).then_some(())).await
     }
 

@@ -8,6 +8,7 @@ use std::{
 use dm_migration::start::Start;
 use dm_model::{human, shell_word};
 use dm_proto::{
+    insight::Risk,
     pb::{LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus, sub_task_status::Status},
     state::State,
 };
@@ -193,7 +194,7 @@ impl Progress {
             self.samples.clear();
             return "creating tables and taking a snapshot".to_owned();
         }
-        if self.copies.values().all(|it| it.progress == "100.00 %") {
+        if self.copies.values().all(LoadStatus::is_complete) {
             return "complete, running the final checks".to_owned();
         }
         let n_rows = self.sum(|it| it.finished_rows);
@@ -305,13 +306,13 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         lines.push(("Error", view::error::of_parts(it)));
     }
     // Without the remaining time, so that the line is printed once.
-    if let Some(it) = subtask.binlog_retention.as_ref().filter(|it| it.state == "expiring") {
+    if let Some(it) = subtask.binlog_retention.as_ref().filter(|it| it.state() == Some(Risk::Expiring)) {
         lines.push(("Warning", format!("the source may purge binlogs that are still needed\n{}", it.advice)));
     }
     if subtask.copy_blocked_on.is_some() {
         lines.push(("Warning", "the snapshot waits for other sessions or a replica; see query-status".to_owned()));
     }
-    for it in subtask.throttle.iter().filter(|it| it.limiting && it.key.starts_with("max-")) {
+    for it in subtask.throttle.iter().filter(|it| it.limiting && !it.is_rate_limit()) {
         lines.push(("Throttled", format!("the copy is backing off because of --{}; explain has the details", it.key)));
     }
     lines.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| ("Warning", line.to_owned())));

@@ -3,17 +3,14 @@
 use anyhow::{Result, ensure};
 use dm_proto::{
     pb::{GetValidationStatusRequest, QueryStatusListResponse, ValidationReportRequest, ValidationStatus},
-    validation::{DIFFERENT, STALE, VALID},
+    validation::ShownVerdict,
 };
 
 use super::{screen::labelled, submit::Master};
 use crate::{
     commands::rpc,
     out,
-    view::{
-        self,
-        validation::{has_verdict, summary},
-    },
+    view::{self, validation::summary},
 };
 
 /// Remembers the last result, so that only a change is printed.
@@ -25,15 +22,17 @@ pub(super) struct Validated {
 impl Validated {
     /// A label and its text. `report` is the command that shows the details.
     pub(super) fn news(&mut self, status: &QueryStatusListResponse, report: &str) -> Option<(&'static str, String)> {
-        let subtasks = status.sources.iter().flat_map(|source| &source.sub_task_status);
+        let subtasks = status.subtasks();
         let validators = subtasks.map(|it| it.validation.clone()).collect::<Option<Vec<_>>>()?;
         let mut comparisons = validators.iter().flat_map(|it| &it.comparison);
         let details = || format!("{}\n{report}", summary(&validators));
         let (label, text) = if is_valid(&validators) {
             ("Validated", summary(&validators))
-        } else if validators.iter().any(|it| has_verdict(it, DIFFERENT)) {
+        } else if validators.iter().any(|it| it.verdict() == Some(ShownVerdict::Different)) {
             ("Different", details())
-        } else if comparisons.all(|it| it.finished_round > 0 && it.pending_tables == 0 && it.verdict != STALE) {
+        } else if comparisons
+            .all(|it| it.finished_round > 0 && it.pending_tables == 0 && it.verdict() != Some(ShownVerdict::Stale))
+        {
             ("Incomplete", details())
         } else {
             return None;
@@ -56,10 +55,10 @@ pub(super) async fn of_copy(master: &mut Master, task: &str) -> Result<String> {
     }
     let report = rpc(master.validation_report(ValidationReportRequest { task_name: task.to_owned() }).await)?;
     out::line(&view::report::text(&report));
-    ensure!(report.verdict != DIFFERENT, "the copy is complete, but differs from the source");
+    ensure!(report.verdict() != Some(ShownVerdict::Different), "the copy is complete, but differs from the source");
     Ok(labelled("Incomplete", &text))
 }
 
 fn is_valid(validators: &[ValidationStatus]) -> bool {
-    validators.iter().all(|it| has_verdict(it, VALID))
+    validators.iter().all(|it| it.verdict() == Some(ShownVerdict::Valid))
 }

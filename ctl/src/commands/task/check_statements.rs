@@ -9,8 +9,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use dm_proto::pb::{
-    CheckStatementsRequest, GetStatementCheckRequest, StatementCheckResponse, master_client::MasterClient,
+use dm_proto::{
+    pb::{CheckStatementsRequest, GetStatementCheckRequest, StatementCheckResponse, master_client::MasterClient},
+    statements::StatementCheckState,
 };
 use dm_runtime::token::TokenChannel;
 use dm_workload::{LogReader, Workload};
@@ -92,7 +93,7 @@ async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) ->
         let response = rpc(master.get_statement_check(request).await)?;
         match &response.check {
             Some(check) if check.id != id => bail!("another check of this task has replaced this one"),
-            Some(check) if check.state != "running" => return Ok(response),
+            Some(check) if check.state() != Some(StatementCheckState::Running) => return Ok(response),
             Some(check) => {
                 heard_at = Instant::now();
                 if shown_at.elapsed() >= PROGRESS_INTERVAL {
@@ -110,13 +111,15 @@ async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) ->
 /// Prints the report also if the command fails.
 fn conclude(globals: &Globals, task: &str, mut response: StatementCheckResponse) -> Result<CommandOutput> {
     if let Some(check) = &response.check {
-        response.result =
-            check.state == "ok" || (check.findings.is_empty() && check.compared.is_some_and(|it| it.kinds > 0));
+        response.result = check.state() == Some(StatementCheckState::Ok)
+            || (check.findings.is_empty() && check.compared.is_some_and(|it| it.kinds > 0));
         response.msg.clone_from(&check.summary);
     }
     let mut output = CommandOutput::json(&response, "pb.StatementCheckResponse", response.result)?;
     if globals.output.is_table() {
-        let Some(check) = response.check.filter(|it| it.state != "failed") else { bail!(response.msg) };
+        let Some(check) = response.check.filter(|it| it.state() != Some(StatementCheckState::Failed)) else {
+            bail!(response.msg)
+        };
         output.text = view::statements::render(&Page::new(globals.dmctl(), task), &check);
     }
     if output.ok {

@@ -111,7 +111,7 @@ async fn finish(env: &Environment) -> Result<usize> {
     let n_rows = wait::until_every(PACE, "the end of all copies", FINISH_LIMIT, || async {
         let mut n_rows = 0;
         for k in 1..=N_SOURCES {
-            ensure!(!is_copying(env, k).await?, "source {k} is copying: {}", env.status_of(TASK).await?);
+            ensure!(!is_copying(env, k).await?, "source {k} is copying: {:?}", env.status_of(TASK).await?);
         }
         for (database, table, sources) in archive::targets() {
             let source = |k| Ok(TableAt::new(env.source_opts(k)?, format!("archive_{k}"), table));

@@ -6,6 +6,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_proto::{
+    cutover::{ItemState, UndoCause},
+    json,
+    pb::{CutoverResponse, CutoverStage},
+};
 use dm_tests::{cluster::dmctl::Output, wait};
 use fastrand::Rng;
 use mysql_async::prelude::Queryable;
@@ -72,16 +77,16 @@ pub(super) fn end_of(output: &Output, say: &(dyn Fn(&str) + Sync)) -> End {
     if output.code == Some(0) {
         return End::Committed;
     }
-    let status = output.answer().unwrap_or_default()["cutover"].take();
-    let items = status["checklist"]["items"].as_array().into_iter().flatten().filter(|it| it["state"] == "blocks");
-    let findings = items.chain([&status]).filter_map(|it| it["findings"].as_array()).flatten();
-    let findings: Vec<_> = findings.filter_map(|it| it["msg"].as_str()).collect();
-    let output = format!("{} {}", output.stderr.trim(), findings.join("; "));
-    match status["cause"].as_str().filter(|_| status["stage"] == "Undone") {
-        Some("not-ready") | None => End::Failed { output },
+    let answer = json::read::<CutoverResponse>("pb.CutoverResponse", &output.answer().unwrap_or_default());
+    let status = answer.unwrap_or_default().cutover.unwrap_or_default();
+    let items = status.checklist.iter().flat_map(|checklist| &checklist.items);
+    let blocking = items.filter(|item| item.state() == Some(ItemState::Blocks)).flat_map(|item| &item.findings);
+    let findings = Vec::from_iter(blocking.chain(&status.findings).map(|finding| finding.msg.as_str())).join("; ");
+    match status.cause().filter(|_| status.stage() == CutoverStage::Undone) {
+        Some(UndoCause::NotReady) | None => End::Failed { output: format!("{} {findings}", output.stderr.trim()) },
         Some(cause) => {
-            say(&format!("{} {}", status["summary"].as_str().unwrap_or_default(), findings.join("; ")));
-            End::Undone { cause: cause.to_owned() }
+            say(&format!("{} {findings}", status.summary));
+            End::Undone { cause: cause.into() }
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use dm_proto::pb::{Stage, UnitType};
 use dm_tests::wait;
 use fastrand::Rng;
 use futures::future::join_all;
@@ -111,7 +112,7 @@ async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
     env.start_task("shop", &shop::task_yaml(*env.target_at.ip(), env.target_at.port())).await?;
     wait::until_every(PACE, "the end of the copy", RECOVERY_LIMIT, || async {
         let status = env.status_of(shop::TASKS[0]).await?;
-        Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
+        Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
     })
     .await
 }
@@ -167,7 +168,7 @@ async fn has_come(env: &Environment, moment: Moment, observer: &mut Conn) -> Res
 async fn await_replication(env: &Environment, task: &str) -> Result<()> {
     wait::until_every(PACE, "a running task", RECOVERY_LIMIT, || async {
         let status = env.status_of(task).await?;
-        ensure!(status["sources"][0]["subTaskStatus"][0]["stage"] == "Running", "{status}");
+        ensure!(status.subtasks().any(|subtask| subtask.stage() == Stage::Running), "{status:?}");
         Ok(Some(()))
     })
     .await

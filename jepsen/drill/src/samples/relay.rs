@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
+use dm_proto::{pb::SyncStatus, progress::BinlogType};
 
 use super::Samples;
 use crate::{data, environment::Environment};
@@ -20,12 +21,11 @@ pub(super) async fn sample(env: &Environment, samples: &Samples) -> Result<()> {
         }
     }
     let status = env.status().await?;
-    let states = status["sources"].as_array().context("read query-status")?;
-    let state = states.iter().find(|state| state["sourceStatus"]["source"] == source).context("find the source")?;
-    samples.with(|seen| match state["subTaskStatus"][0]["sync"]["binlogType"].as_str() {
-        Some("local") => seen.relay.n_local += 1,
-        Some("remote") => seen.relay.n_remote += 1,
-        _ => {}
+    let subtask = status.subtask_on(&source).context("find the source")?;
+    samples.with(|seen| match subtask.sync().and_then(SyncStatus::binlog_type) {
+        Some(BinlogType::Local) => seen.relay.n_local += 1,
+        Some(BinlogType::Remote) => seen.relay.n_remote += 1,
+        None => {}
     });
     Ok(())
 }

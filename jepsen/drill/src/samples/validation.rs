@@ -1,6 +1,7 @@
 //! Samples what `dmctl validation` shows for all tasks.
 
 use anyhow::{Context, Result};
+use dm_proto::validation::ShownVerdict;
 use serde_json::Value;
 
 use super::Samples;
@@ -10,21 +11,20 @@ use crate::{check::validation::Progress, data::TASKS, environment::Environment};
 pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool> {
     let mut is_valid = true;
     for (task, _) in TASKS {
-        let answer = env.dmctl().ok(&["validation", "status", task]).await?;
-        for validator in answer["validators"].as_array().context("read the validators")? {
-            let (name, comparison) = (format!("{task}/{}", text(&validator["source"])), &validator["comparison"]);
-            let progress = Progress {
-                n_rounds: sum(&comparison["finishedRound"])?,
-                n_changes: sum(&validator["processedRowsStatus"])?,
-            };
+        let answer = env.dmctl().validation_status(task).await?;
+        for validator in &answer.validators {
+            let name = format!("{task}/{}", validator.source);
+            let comparison = validator.comparison.as_ref().context("find the comparison")?;
+            let n_changes = validator.n_processed_changes().context("count the processed changes")?;
+            let progress = Progress { n_rounds: comparison.finished_round, n_changes };
             let mut reports = Vec::new();
-            if sum(&validator["errorRowsStatus"])? > 0 {
+            if validator.n_differences().context("count the differences")? > 0 {
                 reports = differences(env, task).await?;
             }
-            if sum(&comparison["differentTables"])? > 0 {
-                reports.push(format!("{name}: a whole table differs: {}", answer["tableStatuses"]));
+            if comparison.different_tables > 0 {
+                reports.push(format!("{name}: a whole table differs: {:?}", answer.table_statuses));
             }
-            is_valid &= comparison["verdict"] == "valid";
+            is_valid &= validator.verdict() == Some(ShownVerdict::Valid);
             samples.with(|seen| seen.validation.add(env.now_ms(), name, progress, reports));
         }
     }
@@ -41,11 +41,4 @@ pub(crate) async fn differences(env: &Environment, task: &str) -> Result<Vec<Str
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
-}
-
-/// The sum of the numbers in a value such as `"7"` or `"insert/update/delete: 1/2/3"`.
-fn sum(value: &Value) -> Result<u64> {
-    let text = value.to_string();
-    let numbers = text.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse::<u64>().ok());
-    numbers.reduce(|sum, n| sum + n).with_context(|| format!("find a number in {value}"))
 }

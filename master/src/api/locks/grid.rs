@@ -1,7 +1,7 @@
 //! The shards of each merged table against its pending DDLs.
 
 use dm_model::TaskName;
-use dm_proto::{convert::lock_id, pb};
+use dm_proto::{convert::lock_id, pb, progress::ShardDdlState};
 use dm_shard::{DdlProgress, Grid};
 
 use crate::{
@@ -41,10 +41,10 @@ fn message(task: &TaskName, Grid { target, ddls, shards, missing_sources }: Grid
 
 fn cell(progress: DdlProgress) -> pb::ShardGridCell {
     let (state, since) = match progress {
-        DdlProgress::Waiting(since) => ("waiting", Some(since)),
-        DdlProgress::Passed => ("passed", None),
-        DdlProgress::Awaited(since) => ("awaited", since),
-        DdlProgress::Excluded => ("excluded", None),
+        DdlProgress::Waiting(since) => (ShardDdlState::Waiting, Some(since)),
+        DdlProgress::Passed => (ShardDdlState::Passed, None),
+        DdlProgress::Awaited(since) => (ShardDdlState::Awaited, since),
+        DdlProgress::Excluded => (ShardDdlState::Excluded, None),
     };
-    pb::ShardGridCell { state: state.to_owned(), since_ms: since.map_or(0, |since| since.0) }
+    pb::ShardGridCell { state: state.into(), since_ms: since.map_or(0, |since| since.0) }
 }

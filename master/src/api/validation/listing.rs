@@ -40,10 +40,10 @@ impl<M: prost::Message> Listing<M> {
 /// A difference with its key, but without its rows.
 pub(super) fn describe(source: &SourceId, stored: &StoredDifference) -> ValidationError {
     let difference = &stored.difference;
-    let (kind, error_type) = match difference.kind {
-        DifferenceKind::Missing => ("missing", "Expected rows not exist"),
-        DifferenceKind::Extra => ("extra", "Deleted rows exist"),
-        DifferenceKind::Changed => ("changed", "Column data not matched"),
+    let error_type = match difference.kind {
+        DifferenceKind::Missing => "Expected rows not exist",
+        DifferenceKind::Extra => "Deleted rows exist",
+        DifferenceKind::Changed => "Column data not matched",
     };
     let mut key = difference.key.to_string();
     if let Some((end, _)) = key.char_indices().nth(MAX_KEY_CHARS) {
@@ -61,7 +61,7 @@ pub(super) fn describe(source: &SourceId, stored: &StoredDifference) -> Validati
         key,
         columns: difference.columns.clone(),
         state: stored.state.as_str().to_owned(),
-        kind: kind.to_owned(),
+        kind: difference.kind.as_str().to_owned(),
         ..ValidationError::default()
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_model::{Stage, TableName};
 use dm_proto::{
     pb,
-    validation::{STALE, verdict_text},
+    validation::{ReportedState, ShownVerdict},
 };
 use dm_runtime::clock;
 use dm_store::validation::Selection;
@@ -46,7 +46,7 @@ pub(crate) async fn create(
         result: true,
         msg: listing.note(),
         task: request.task_name,
-        verdict: if is_stale && verdict == Verdict::Valid { STALE } else { verdict_text(verdict) }.to_owned(),
+        verdict: if is_stale && verdict == Verdict::Valid { ShownVerdict::Stale } else { verdict.into() }.into(),
         created_at: time_text(clock::wall()),
         differences: listing.items,
         ..report
@@ -110,14 +110,14 @@ fn caveats(records: &Records, n_accepted: u64) -> Vec<String> {
 }
 
 /// A table's verdict, and its state in the report.
-fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, &'static str) {
+fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, ReportedState) {
     match state {
-        _ if counts.n_open > 0 => (Verdict::Different, "different"),
-        TableState::Different(_) => (Verdict::Different, "different"),
-        TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), "pending"),
-        TableState::NotCompared(_) => (Verdict::Incomplete(Gap::TablesNotCompared), "not compared"),
-        TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, "accepted"),
-        TableState::Compared => (Verdict::Valid, "equal"),
+        _ if counts.n_open > 0 => (Verdict::Different, ReportedState::Different),
+        TableState::Different(_) => (Verdict::Different, ReportedState::Different),
+        TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
+        TableState::NotCompared(_) => (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared),
+        TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, ReportedState::Accepted),
+        TableState::Compared => (Verdict::Valid, ReportedState::Equal),
     }
 }
 
@@ -126,7 +126,7 @@ fn reported(source: &pb::ReportedSource, table: &TableStatus, counts: Difference
         source: source.source.clone(),
         src_table: table.source.to_string(),
         dst_table: table.target.to_string(),
-        state: judge(&table.state, counts).1.to_owned(),
+        state: judge(&table.state, counts).1.into(),
         open: counts.n_open,
         ignored: counts.n_ignored,
         resolved: counts.n_resolved,

@@ -2,6 +2,7 @@
 
 use dm_model::{
     ClusterId, Epoch, Incarnation, MasterName, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName, WorkerName,
+    WorkerStage,
 };
 use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
@@ -27,24 +28,6 @@ pub struct SourceAssignment<'a> {
     pub draining: bool,
     /// The subtasks that this session owns, each with its epoch.
     pub owned: Vec<(Epoch, &'a Subtask)>,
-}
-
-/// DM's worker stages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WorkerStage {
-    Offline,
-    Free,
-    Bound,
-}
-
-impl WorkerStage {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Offline => "offline",
-            Self::Free => "free",
-            Self::Bound => "bound",
-        }
-    }
 }
 
 impl State {

@@ -45,7 +45,7 @@ impl Members {
     /// The workers to which a source can move.
     pub fn workers_for(&self, source: &str) -> Vec<String> {
         let is_free =
-            |it: &&pb::WorkerInfo| is_online(it) && !it.draining && it.source.split(',').all(|id| id != source);
+            |it: &&pb::WorkerInfo| it.is_online() && !it.draining && it.source.split(',').all(|id| id != source);
         self.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
     }
 }
@@ -55,7 +55,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     let Members { leader, masters, workers, proxies, placement } = members;
     let has_leader = frame.leaderless_since_ms.is_none();
     let n_alive = if has_leader { count(masters.masters.iter().filter(|it| it.alive).count()) } else { "?".into() };
-    let n_online = workers.iter().filter(|it| is_online(it)).count();
+    let n_online = workers.iter().filter(|it| it.is_online()).count();
     let body = html! {
         (layout::heading("Cluster", "Masters coordinate; workers move the data.", ui::command("dmctl list-member")))
         @if !masters.msg.is_empty() { (ui::failure(&masters.msg)) }
@@ -81,10 +81,6 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     layout::document(frame, Kind::Live, "Cluster", body)
 }
 
-fn is_online(worker: &pb::WorkerInfo) -> bool {
-    worker.stage != "offline"
-}
-
 pub(super) fn head(labels: [&str; 4]) -> Markup {
     html! { thead { tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } } } }
 }
@@ -98,20 +94,21 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
         None if master.learner => (Tone::Busy, "Learner"),
         None => (Tone::Neutral, "Follower"),
     };
+    let can_lead = frame.leaderless_since_ms.is_none() && master.name != leader && master.alive && !master.learner;
     html! {
         tr data-key=(master.name) data-master=(master.name) data-state=(role) {
             th scope="row" title=(master.name) { (master.name) }
             td data-label="Role" { (ui::badge(tone, role)) }
             td.mono data-label="Address" { @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) } }
             td data-label="Log lag" { @match master.log_lag { ..=-1 => { (UNKNOWN) } 1 => { "1 entry" } lag => { (count(lag)) " entries" } } }
-            td.actions { @if role == "Follower" { (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name))) } }
+            td.actions { @if can_lead { (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name))) } }
         }
     }
 }
 
 fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
     let sources: Vec<&str> = worker.source.split_terminator(',').collect();
-    let (tone, state, verb) = match (is_online(worker), worker.draining) {
+    let (tone, state, verb) = match (worker.is_online(), worker.draining) {
         (false, _) => (Tone::Bad, "Offline", &verbs::REMOVE_WORKER),
         (true, true) => (Tone::Warn, if sources.is_empty() { "Drained" } else { "Draining" }, &verbs::UNDRAIN),
         (true, false) => (Tone::Good, "Online", &verbs::DRAIN),

@@ -1,7 +1,7 @@
 //! The audit log.
 
 use dm_model::human::plural;
-use dm_proto::pb;
+use dm_proto::{cluster::AuditOutcome, pb};
 use maud::{Markup, html};
 
 use crate::{
@@ -34,11 +34,11 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
 }
 
 fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
-    let tone = match record.outcome.as_str() {
-        "done" => Tone::Good,
-        "started" => Tone::Busy,
-        "denied" => Tone::Warn,
-        _ => Tone::Bad,
+    let tone = match record.outcome() {
+        Some(AuditOutcome::Done) => Tone::Good,
+        Some(AuditOutcome::Started) => Tone::Busy,
+        Some(AuditOutcome::Denied) => Tone::Warn,
+        Some(AuditOutcome::Failed) | None => Tone::Bad,
     };
     html! {
         tr data-audit=(record.outcome) {

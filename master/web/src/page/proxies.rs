@@ -1,7 +1,7 @@
 //! The card of dm-proxy processes, on the Cluster page and on a task's Cutover tab.
 
 use dm_model::human::{UNKNOWN, plural};
-use dm_proto::pb::ProxyInfo;
+use dm_proto::{cluster::ProxyState, pb::ProxyInfo};
 use maud::{Markup, html};
 
 use super::cluster::head;
@@ -21,17 +21,18 @@ pub(super) fn card(frame: &Frame, proxies: &[ProxyInfo]) -> Markup {
 }
 
 fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
-    let (tone, state) = match proxy.state.as_str() {
+    let (tone, state) = match proxy.state() {
         _ if frame.leaderless_since_ms.is_some() => (Tone::Neutral, "Unknown"),
-        "silent" => (Tone::Bad, "Silent"),
-        "contradicted" => (Tone::Bad, "Contradicted"),
-        "holding" => (Tone::Busy, "Holding"),
-        "held" => (Tone::Busy, "Held"),
-        "waiting" => (Tone::Busy, "Waiting"),
-        "forwarding" if proxy.draining => (Tone::Warn, "Draining"),
-        "forwarding" => (Tone::Good, "Forwarding"),
-        _ => (Tone::Neutral, "Unknown"),
+        Some(ProxyState::Silent) => (Tone::Bad, "Silent"),
+        Some(ProxyState::Contradicted) => (Tone::Bad, "Contradicted"),
+        Some(ProxyState::Holding) => (Tone::Busy, "Holding"),
+        Some(ProxyState::Held) => (Tone::Busy, "Held"),
+        Some(ProxyState::Waiting) => (Tone::Busy, "Waiting"),
+        Some(ProxyState::Forwarding) if proxy.draining => (Tone::Warn, "Draining"),
+        Some(ProxyState::Forwarding) => (Tone::Good, "Forwarding"),
+        Some(ProxyState::Unknown) | None => (Tone::Neutral, "Unknown"),
     };
+    let is_removable = frame.leaderless_since_ms.is_none() && proxy.state() == Some(ProxyState::Silent);
     html! {
         tr data-key={ (proxy.name) " " (proxy.addr) } data-proxy=(proxy.name) data-state=(state) {
             th scope="row" title=(proxy.name) { (proxy.name) " " span.tag title="Task" { (proxy.task) } }
@@ -40,7 +41,7 @@ fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
             td data-label="Sessions" { @if proxy.side.is_empty() { (UNKNOWN) } @else {
                 (plural(proxy.sessions as usize, "session")) " on the " (proxy.side) ", " (proxy.server)
             } }
-            td.actions { @if state == "Silent" { (ui::button(frame, &Action::new(&verbs::REMOVE_PROXY).with("proxy", &proxy.name))) } }
+            td.actions { @if is_removable { (ui::button(frame, &Action::new(&verbs::REMOVE_PROXY).with("proxy", &proxy.name))) } }
         }
     }
 }

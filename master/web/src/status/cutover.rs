@@ -1,6 +1,9 @@
 //! What the record of a cutover means to a person.
 
-use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus};
+use dm_proto::{
+    cutover::UndoCause,
+    pb::{CutoverOp, CutoverStage, CutoverStatus},
+};
 
 use crate::{
     action::{
@@ -17,7 +20,7 @@ pub(crate) struct Cutover<'a>(pub(crate) &'a CutoverStatus);
 impl Cutover<'_> {
     pub(crate) fn look(self) -> (Tone, &'static str) {
         let status = self.0;
-        match (status.stage(), status.cause.as_str()) {
+        match (status.stage(), status.cause()) {
             _ if status.needs_decision => (Tone::Bad, "Needs a decision"),
             _ if status.superseded => (Tone::Neutral, "Moved back"),
             _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
@@ -27,11 +30,11 @@ impl Cutover<'_> {
             (CutoverStage::Committed, _) => (Tone::Busy, "Committed"),
             (CutoverStage::Done, _) => (Tone::Good, "Cut over"),
             (CutoverStage::Undoing, _) => (Tone::Busy, "Undoing"),
-            (CutoverStage::Undone, "rehearsed") => (Tone::Good, "Rehearsed"),
-            (CutoverStage::Undone, "cancelled") => (Tone::Neutral, "Aborted"),
-            (CutoverStage::Undone, "abandoned") => (Tone::Neutral, "Abandoned"),
-            (CutoverStage::Undone, "fell-back") => (Tone::Warn, "Fell back"),
-            (CutoverStage::Undone, "not-ready") => (Tone::Warn, "Refused"),
+            (CutoverStage::Undone, Some(UndoCause::Rehearsed)) => (Tone::Good, "Rehearsed"),
+            (CutoverStage::Undone, Some(UndoCause::Cancelled)) => (Tone::Neutral, "Aborted"),
+            (CutoverStage::Undone, Some(UndoCause::Abandoned)) => (Tone::Neutral, "Abandoned"),
+            (CutoverStage::Undone, Some(UndoCause::FellBack)) => (Tone::Warn, "Fell back"),
+            (CutoverStage::Undone, Some(UndoCause::NotReady)) => (Tone::Warn, "Refused"),
             (CutoverStage::Undone, _) => (Tone::Bad, "Undone"),
         }
     }

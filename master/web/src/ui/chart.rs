@@ -25,6 +25,8 @@ pub(crate) struct Event {
     pub(crate) time_ms: i64,
     pub(crate) tone: Tone,
     pub(crate) kind: String,
+    /// Whether `text` is a statement.
+    pub(crate) is_ddl: bool,
     /// The source or the caller; may be empty.
     pub(crate) origin: String,
     pub(crate) text: String,

@@ -9,7 +9,9 @@ use dm_insight::profile::Trend;
 use dm_model::{Location, Stage, SubtaskId, UnixMillis};
 use dm_proto::{
     convert::{lock_id, position_text},
-    pb, session,
+    pb,
+    progress::{BinlogType, TableCopyState, percent_text},
+    session,
 };
 
 use super::view::{LoadView, Pause, StatusView, SyncView, TableView, UnitView};
@@ -115,7 +117,7 @@ fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
     pb::LoadStatus {
         finished_bytes: to_i64(load.finished_bytes),
         total_bytes: to_i64(load.total_bytes),
-        progress: share(load.finished_bytes, load.total_bytes, is_done && !load.is_indexing()),
+        progress: percent_text(load.finished_bytes, load.total_bytes, is_done && !load.is_indexing()),
         meta_binlog: position_text(&load.location.position),
         meta_binlog_gtid: gtid_text(&load.location),
         bps: if moves { to_i64(load.bps) } else { 0 },
@@ -178,7 +180,7 @@ fn table(table: &TableView) -> pb::TableProgress {
     let is_done = table.chunks_done == table.chunks_total;
     pb::TableProgress {
         table: table.table.to_string(),
-        progress: share(table.finished_rows, table.total_rows, is_done),
+        progress: percent_text(table.finished_rows, table.total_rows, is_done),
         finished_rows: to_i64(table.finished_rows),
         estimate_total_rows: to_i64(table.total_rows),
         finished_bytes: to_i64(table.finished_bytes),
@@ -190,16 +192,16 @@ fn table(table: &TableView) -> pb::TableProgress {
 pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyProgress> {
     let message = |table: &TableView| {
         let (state, eta_seconds) = if table.chunks_done == table.chunks_total {
-            ("done", 0)
+            (TableCopyState::Done, 0)
         } else if table.finished_rows > 0 || table.chunks_done > 0 {
-            ("copying", table.eta_seconds.filter(|_| moves(view)).map_or(-1, to_i64))
+            (TableCopyState::Copying, table.eta_seconds.filter(|_| moves(view)).map_or(-1, to_i64))
         } else {
-            ("waiting", -1)
+            (TableCopyState::Waiting, -1)
         };
         pb::CopyProgress {
             source: id.source.to_string(),
             table: table.table.to_string(),
-            state: state.to_owned(),
+            state: state.into(),
             finished_rows: to_i64(table.finished_rows),
             estimate_total_rows: to_i64(table.total_rows),
             finished_bytes: to_i64(table.finished_bytes),
@@ -210,16 +212,6 @@ pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyPr
         }
     };
     view.load().into_iter().flat_map(|load| load.tables.iter()).map(message).collect()
-}
-
-/// In DM's form. 100 % is shown only when everything is complete.
-fn share(done: u64, total: u64, is_complete: bool) -> String {
-    let percent = match total {
-        _ if is_complete => 100.0,
-        0 => 0.0,
-        total => (done as f64 / total as f64 * 100.0).min(99.99),
-    };
-    format!("{percent:.2} %")
 }
 
 fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
@@ -243,7 +235,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),
         synced: moves && is_asked && sync.is_synced && sync.detached.is_empty(),
-        binlog_type: if view.is_relayed { "local" } else { "remote" }.to_owned(),
+        binlog_type: if view.is_relayed { BinlogType::Local } else { BinlogType::Remote }.into(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         main_stream_lag_seconds: unknown(view.main_stream_lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         total_rows: to_i64(sync.total_rows),

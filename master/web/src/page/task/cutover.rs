@@ -43,7 +43,7 @@ pub(super) fn render(frame: &Frame, task: &str, past: &Past, details: &Details) 
         return record(frame, cutover, details);
     }
     // A dry run says nothing about a task that has been stopped and created again since.
-    let ended_task = last.filter(|it| it.0.superseded || ["fell-back", "abandoned"].contains(&it.0.cause.as_str()));
+    let ended_task = last.filter(|it| it.0.superseded || it.0.is_taken_back());
     let dry_run = details.dry_run.as_deref().filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
     let attempt = last.filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
     let plan = plan::Plan::new(task, past, dry_run, attempt);

@@ -1,7 +1,10 @@
 //! The verdict of validation, and the rows that differ.
 
 use dm_model::human::{count, plural};
-use dm_proto::pb;
+use dm_proto::{
+    pb,
+    validation::{DifferenceKind, DifferenceState, Mode},
+};
 use maud::{Markup, html};
 
 use super::{Setup, stages::compared_tables};
@@ -25,7 +28,7 @@ pub(super) fn render(
 ) -> Markup {
     let validators = || task.subtasks.iter().map(|it| it.status.validation.as_ref());
     let is_continuous =
-        validators().all(|it| it.is_some_and(|it| it.mode == "full" && it.stage() != pb::Stage::Stopped));
+        validators().all(|it| it.is_some_and(|it| it.mode() == Some(Mode::Full) && it.stage() != pb::Stage::Stopped));
     let mode = validators().flatten().next().map_or("none", |it| it.mode.as_str());
     let verdict = match task.n_differences() {
         0 if task.is_valid() => "Valid",
@@ -77,7 +80,7 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
     shown.sort_by_key(|it| it.status);
     let tools = html! {
         (listing.search("Search differences"))
-        @if response.error.iter().any(|it| it.state == "open") { (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name))) }
+        @if response.error.iter().any(|it| it.state() == Some(DifferenceState::Open)) { (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name))) }
     };
     let table = html! {
         table.differences {
@@ -93,11 +96,11 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
 fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
     let button =
         |verb| ui::button(frame, &Action::on_task(verb, task.name).with("id", &row.id).with("source", &row.source));
-    let tone = match row.state.as_str() {
-        "open" => Tone::Bad,
-        "repair-requested" => Tone::Busy,
-        "ignored" => Tone::Neutral,
-        _ => Tone::Good,
+    let tone = match row.state() {
+        Some(DifferenceState::Open) => Tone::Bad,
+        Some(DifferenceState::RepairRequested) => Tone::Busy,
+        Some(DifferenceState::Ignored) => Tone::Neutral,
+        Some(DifferenceState::Resolved | DifferenceState::Repaired) | None => Tone::Good,
     };
     html! {
         tr data-key=(row.id) data-difference=(row.id) data-state=(row.state) {
@@ -107,7 +110,7 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
                 (values(row))
             }
             td data-label="State" { (ui::badge(tone, &format::sentence(&row.state.replace('-', " ")))) small { (row.message) } }
-            td.actions { @if row.state == "open" { (button(&verbs::REPAIR)) (button(&verbs::IGNORE)) } }
+            td.actions { @if row.state() == Some(DifferenceState::Open) { (button(&verbs::REPAIR)) (button(&verbs::IGNORE)) } }
         }
     }
 }
@@ -142,7 +145,7 @@ fn values(row: &pb::ValidationError) -> Markup {
     };
     html! {
         @if columns.len() > MAX_OPEN_COLUMNS { details { summary { (plural(columns.len(), "column")) } (table) } } @else { (table) }
-        @if row.src_data == row.dst_data && row.kind == "changed" {
+        @if row.src_data == row.dst_data && row.kind() == Some(DifferenceKind::Changed) {
             small { "Long values are shortened, and differ after the part that is shown." }
         } @else if row.src_data == row.dst_data {
             small { "Both tables have this row, but not equally often." }

@@ -1,9 +1,11 @@
 //! Source, worker and target of each subtask, with the rates between them and the bottleneck marked.
 
 use dm_model::{
+    error::Scope,
     human::{self, bytes, count, plural},
     shell_word,
 };
+use dm_proto::insight::Component;
 use maud::{Markup, html};
 
 use super::{Past, Setup, name_of};
@@ -36,13 +38,13 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let appliers = sync.filter(|it| subtask.load().is_none() || it.busy_appliers > 0);
     let written = appliers.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
     let runs = subtask.errors().is_empty() && !subtask.is_paused() && subtask.staleness().is_none();
-    let limit = match subtask.errors().first().map(|error| error.err_scope.as_str()) {
-        Some("upstream") => "source",
-        Some("downstream") => "target",
-        _ => explanation.component.as_str(),
+    let limit = match subtask.errors().first() {
+        Some(error) if error.is_in(Scope::Upstream) => Some(Component::Source),
+        Some(error) if error.is_in(Scope::Downstream) => Some(Component::Target),
+        Some(_) | None => explanation.component(),
     };
-    let node = |component: &str, name: &str, detail: Markup| {
-        let is_limit = limit == component;
+    let node = |component: Component, name: &str, detail: Markup| {
+        let (is_limit, component) = (limit == Some(component), component.as_str());
         html! {
             div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component) data-bottleneck[is_limit] {
                 small { span { (component) } @if is_limit { b { @if subtask.state == State::ShardDdl { "Shards wait" } @else if runs { "Bottleneck" } @else { "Blocked here" } } } }
@@ -54,22 +56,22 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     html! {
         div.lane data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
-                (node("source", &name_of(setup.servers.sources.get(source), source), html! {
+                (node(Component::Source, &name_of(setup.servers.sources.get(source), source), html! {
                     (source) " at " (setup.sources.get(source).map_or("", String::as_str))
                     @if let Some(seconds) = binlog_left(subtask) { br; "Keeps the binlog for another " (human::seconds(seconds)) }
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
-                (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
+                (node(Component::Worker, if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
                     @if let Some(sync) = appliers.filter(|_| !subtask.is_paused()) { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
                     @else { (subtask.state.look().1) }
                 }))
                 div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
-                (node("target", &name_of(&setup.servers.target, &setup.target), html! {
+                (node(Component::Target, &name_of(&setup.servers.target, &setup.target), html! {
                     @if setup.servers.target.is_some() { (setup.target) br; }
                     @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
                     @if let Some(sync) = sync {
                         @if sync.seconds_behind_master >= 0 { (human::seconds(sync.seconds_behind_master)) " behind, " }
-                        "at " (sync.syncer_binlog.trim_matches(['(', ')']).replace(", ", ":"))
+                        @if let Some(position) = sync.applied_position() { "at " (position.file) ":" (position.offset) }
                     }
                 }))
             }
@@ -104,9 +106,6 @@ fn notes(subtask: &Subtask) -> Vec<String> {
     notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
     let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
     notes.extend(subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))));
-    if subtask.status.delivery == "at-least-once" {
-        notes.push("Delivery is at least once, because this target does not support the fence.".to_owned());
-    }
     if let Some(sync) = subtask.sync() {
         notes.extend(sync.prepared_transactions.iter().map(|xid| format!("XA transaction {xid} is prepared.")));
         if sync.diverged_rows > 0 {

@@ -1,7 +1,7 @@
 //! The grid of a merged table's shards against its pending DDLs.
 
 use dm_model::human::{self, count, plural};
-use dm_proto::pb;
+use dm_proto::{pb, progress::ShardDdlState};
 use maud::{Markup, html};
 
 use crate::{
@@ -22,7 +22,9 @@ pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGri
     let listing = Listing::new(&frame.url);
     let mut rows: Vec<Row> = grids.iter().flat_map(|grid| grid.rows.iter().map(move |row| (grid, row))).collect();
     rows.retain(|(grid, row)| listing.matches([&grid.target, &row.source, &row.table].map(String::as_str)));
-    rows.sort_by_key(|&(grid, row)| (&grid.lock_id, row.cells.iter().all(|cell| cell.state != "awaited")));
+    rows.sort_by_key(|&(grid, row)| {
+        (&grid.lock_id, row.cells.iter().all(|cell| cell.state() != Some(ShardDdlState::Awaited)))
+    });
     html! {
         div.toolbar id="toolbar" { p.muted { "Pending DDL in " (plural(grids.len(), "merged table")) } (listing.search("Search shards")) }
         @for rows in listing.page(&rows).chunk_by(|a, b| a.0.lock_id == b.0.lock_id) {
@@ -35,7 +37,8 @@ pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGri
 fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
     let grid = rows[0].0;
     let unlock = Action::parse(&lock.command).map(|action| action.with("task", &lock.task));
-    let has_run = |cell: &&pb::ShardGridCell| ["waiting", "passed"].contains(&cell.state.as_str());
+    let has_run =
+        |cell: &&pb::ShardGridCell| matches!(cell.state(), Some(ShardDdlState::Waiting | ShardDdlState::Passed));
     html! {
         section.card data-key=(lock.id) data-lock=(lock.id) {
             header { h2 { (format::table(&grid.target)) } span.tag { (lock.mode) } }
@@ -82,17 +85,17 @@ fn row(frame: &Frame, lock: &pb::DdlLock, row: &pb::ShardGridRow) -> Markup {
             td data-label="Source" {
                 (row.source)
                 @match progress {
-                    Some(it) if !it.stage.starts_with("Running") => { span.muted { ", " (it.stage) } }
+                    Some(it) if !it.running => { span.muted { ", " (it.stage) } }
                     Some(it) if it.seconds_behind_master > 0 => { span.muted { ", " (human::seconds(it.seconds_behind_master)) " behind" } }
                     _ => {}
                 }
             }
             @for (idx, cell) in row.cells.iter().enumerate() {
-                @let (tone, text) = match cell.state.as_str() {
-                    "waiting" => (Tone::Busy, "Has run it, waiting"),
-                    "passed" => (Tone::Good, "Has run it"),
-                    "awaited" => (Tone::Warn, "Awaited"),
-                    _ => (Tone::Bad, "Needs a new copy"),
+                @let (tone, text) = match cell.state() {
+                    Some(ShardDdlState::Waiting) => (Tone::Busy, "Has run it, waiting"),
+                    Some(ShardDdlState::Passed) => (Tone::Good, "Has run it"),
+                    Some(ShardDdlState::Awaited) => (Tone::Warn, "Awaited"),
+                    Some(ShardDdlState::Excluded) | None => (Tone::Bad, "Needs a new copy"),
                 };
                 td.wide data-label={ "DDL " (idx + 1) } data-cell=(cell.state) {
                     div.cell.(tone) { (text) @if cell.since_ms > 0 { span { (frame.age(cell.since_ms)) } } }

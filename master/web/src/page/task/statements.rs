@@ -1,7 +1,10 @@
 //! A task's Statements tab: the last result of `dmctl check-statements`.
 
 use dm_model::human::plural;
-use dm_proto::pb;
+use dm_proto::{
+    pb,
+    statements::{StatementCheckState, StatementEffect},
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -14,7 +17,7 @@ pub(super) fn render(frame: &Frame, task: &str, check: Option<&pb::StatementChec
     html! {
         (verdict(frame, task, check))
         @if let Some(check) = check {
-            @if check.state == "failed" { (ui::failure(&check.summary)) }
+            @if check.state() == Some(StatementCheckState::Failed) { (ui::failure(&check.summary)) }
             (groups("findings", "Findings", &check.findings))
             (groups("gaps", "Not checked", &check.gaps))
         }
@@ -24,7 +27,7 @@ pub(super) fn render(frame: &Frame, task: &str, check: Option<&pb::StatementChec
 fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Markup {
     let summary = check.map_or("", |it| it.summary.as_str());
     let has_evidence = check.and_then(|it| it.checked).is_some_and(|it| it.kinds > 0);
-    let (tone, state, title, text) = match check.map(|it| it.state.as_str()) {
+    let (tone, state, title, text) = match check.and_then(pb::StatementCheck::state) {
         None => (
             Tone::Neutral,
             "Not checked",
@@ -32,12 +35,20 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
             "DM tries them on both servers, and reports those that the target refuses, answers differently or runs \
              without an index. It writes nothing.",
         ),
-        Some("running") => (Tone::Busy, "Checking", "DM is trying the statements on both servers", summary),
-        Some("failed") => (Tone::Bad, "Failed", "The check has no result", ""),
-        Some("ok") => (Tone::Good, "OK", "The recorded statements work on the target", summary),
-        Some("findings") => (Tone::Bad, "Findings", "Some statements behave differently on the target", summary),
-        Some(_) if has_evidence => (Tone::Neutral, "Partly checked", "The check is incomplete", summary),
-        Some(_) => (Tone::Neutral, "Not checked", "DM could not check any statement", summary),
+        Some(StatementCheckState::Running) => {
+            (Tone::Busy, "Checking", "DM is trying the statements on both servers", summary)
+        }
+        Some(StatementCheckState::Failed) => (Tone::Bad, "Failed", "The check has no result", ""),
+        Some(StatementCheckState::Ok) => (Tone::Good, "OK", "The recorded statements work on the target", summary),
+        Some(StatementCheckState::Findings) => {
+            (Tone::Bad, "Findings", "Some statements behave differently on the target", summary)
+        }
+        Some(StatementCheckState::NotChecked) if has_evidence => {
+            (Tone::Neutral, "Partly checked", "The check is incomplete", summary)
+        }
+        Some(StatementCheckState::NotChecked) => {
+            (Tone::Neutral, "Not checked", "DM could not check any statement", summary)
+        }
     };
     let action = Action::on_task(&verbs::CHECK_STATEMENTS, task);
     let with_log = action.command_line().replacen("check-statements", "check-statements --log general.log", 1);
@@ -63,10 +74,10 @@ fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Markup {
 }
 
 fn group(group: &pb::StatementGroup) -> Markup {
-    let tone = match group.effect.as_str() {
-        "not checked" => Tone::Neutral,
-        "full scan" => Tone::Warn,
-        _ => Tone::Bad,
+    let tone = match group.effect() {
+        Some(StatementEffect::NotChecked) => Tone::Neutral,
+        Some(StatementEffect::FullScan) => Tone::Warn,
+        Some(StatementEffect::Refused | StatementEffect::DifferentAnswer | StatementEffect::Schema) | None => Tone::Bad,
     };
     let pb::StatementCount { kinds, calls } = group.count.unwrap_or_default();
     let (open, folded) = group.statements.split_at(group.statements.len().min(1));

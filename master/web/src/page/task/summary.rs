@@ -1,6 +1,7 @@
 //! The first tab of a task: problems, stages, statistics, pipeline, charts and the latest events.
 
 use dm_model::human::{self, bytes, count, plural};
+use dm_proto::insight::EventKind;
 use maud::{Markup, html};
 
 use super::{Past, Setup, pipeline, stages, timeline};
@@ -44,7 +45,8 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
 fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
     let (tone, state) = problem.state.look();
     let main = problem.main_action();
-    let began = past.timeline.events.iter().rfind(|it| it.kind == "error" && it.source == problem.source);
+    let began =
+        past.timeline.events.iter().rfind(|it| it.kind() == Some(EventKind::Error) && it.source == problem.source);
     html! {
         div.card.problem.(tone) data-problem=(state) {
             header {

@@ -6,6 +6,8 @@ use dm_model::human::{self, UNKNOWN, bytes, count, plural};
 use dm_proto::{
     error_text,
     pb::{self, DetachedState},
+    progress::TableCopyState,
+    validation::ReportedState,
 };
 use maud::{Markup, html};
 
@@ -91,17 +93,17 @@ impl Row<'_> {
         // The status lists only the first detached tables.
         let is_unlisted =
             self.subtask.sync().is_some_and(|it| it.detached_table_count > it.detached_tables.len() as i64);
-        match (self.detached.map(pb::DetachedTable::state), self.copy.map(|it| it.state.as_str())) {
+        match (self.detached.map(pb::DetachedTable::state), self.copy.and_then(pb::CopyProgress::state)) {
             (Some(DetachedState::NeedsCopy), _) => (Tone::Bad, "Needs a new copy"),
             (Some(DetachedState::Suspended | DetachedState::InvalidDetachedState), _) => (Tone::Warn, "Suspended"),
             (Some(DetachedState::WaitingForLock), _) => (Tone::Warn, "Waits for shards"),
             (Some(DetachedState::WaitingForDdl), _) => (Tone::Busy, "Waits for a DDL"),
             (Some(DetachedState::CatchingUp), _) => (Tone::Busy, "Catching up"),
-            (None, Some("done")) => (Tone::Good, "Copied"),
+            (None, Some(TableCopyState::Done)) => (Tone::Good, "Copied"),
             _ if self.subtask.status.stage() == pb::Stage::Finished => (Tone::Good, "Copied"),
             _ if self.subtask.is_paused() => (Tone::Neutral, "Paused"),
-            (Some(DetachedState::Copying), _) | (None, Some("copying")) => (Tone::Busy, "Copying"),
-            (None, Some(_)) => (Tone::Neutral, "Queued"),
+            (Some(DetachedState::Copying), _) | (None, Some(TableCopyState::Copying)) => (Tone::Busy, "Copying"),
+            (None, Some(TableCopyState::Waiting)) => (Tone::Neutral, "Queued"),
             _ if self.subtask.sync().is_none() || self.subtask.state <= State::Retrying => self.subtask.state.look(),
             _ if is_unlisted => (Tone::Neutral, "Not reported"),
             (None, None) => (Tone::Good, "Replicating"),
@@ -109,12 +111,14 @@ impl Row<'_> {
     }
 
     fn validation(&self) -> (Tone, &str) {
-        match self.known.map_or("", |it| it.state.as_str()) {
-            state @ ("" | "equal" | "accepted") => (Tone::Good, state),
-            state @ "different" => (Tone::Bad, state),
-            state @ "not compared" => (Tone::Warn, state),
-            state => (Tone::Neutral, state),
-        }
+        let Some(table) = self.known.filter(|table| !table.state.is_empty()) else { return (Tone::Good, "") };
+        let tone = match table.state() {
+            Some(ReportedState::Equal | ReportedState::Accepted) => Tone::Good,
+            Some(ReportedState::Different) => Tone::Bad,
+            Some(ReportedState::NotCompared) => Tone::Warn,
+            Some(ReportedState::Pending) | None => Tone::Neutral,
+        };
+        (tone, &table.state)
     }
 
     fn n_rows(&self) -> i64 {
@@ -139,7 +143,7 @@ impl Row<'_> {
         html! {
             td.wide data-label="Copied" {
                 @if let Some(copy) = self.copy {
-                    @if copy.state != "done" { (ui::progress(copy.finished_rows, copy.estimate_total_rows)) }
+                    @if copy.state() != Some(TableCopyState::Done) { (ui::progress(copy.finished_rows, copy.estimate_total_rows)) }
                     small { (count(copy.finished_chunks)) " of " (plural(copy.total_chunks, "chunk")) ", " (bytes(copy.finished_bytes)) " in " (human::seconds(copy.elapsed_seconds)) }
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use dm_proto::insight::EventKind;
 use maud::{Markup, html};
 
 use super::Past;
@@ -25,20 +26,24 @@ pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
 /// The newest first.
 pub(super) fn events(past: &Past) -> Vec<Event> {
     let events = past.timeline.events.iter().rev().map(|it| {
-        let tone = match it.kind.as_str() {
-            "error" | "stopped" | "differences" => Tone::Bad,
-            "failover" | "translation" | "table-suspended" => Tone::Warn,
-            "copied" | "resumed" | "finished" | "ready-for-cutover" => Tone::Good,
-            "ddl" => Tone::Busy,
-            _ => Tone::Neutral,
+        let tone = match it.kind() {
+            Some(EventKind::Error | EventKind::Stopped | EventKind::Differences) => Tone::Bad,
+            Some(EventKind::Failover | EventKind::Translation | EventKind::TableSuspended) => Tone::Warn,
+            Some(EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::ReadyForCutover) => {
+                Tone::Good
+            }
+            Some(EventKind::Ddl) => Tone::Busy,
+            Some(EventKind::Started | EventKind::Paused | EventKind::Removed) | None => Tone::Neutral,
         };
-        let kind = format::sentence(&it.kind.replace('-', " ").replace("ddl", "DDL"));
-        Event { time_ms: it.time_ms, tone, kind, origin: it.source.clone(), text: it.text.clone() }
+        let is_ddl = it.kind() == Some(EventKind::Ddl);
+        let kind = if is_ddl { "DDL".to_owned() } else { format::sentence(&it.kind.replace('-', " ")) };
+        Event { time_ms: it.time_ms, tone, kind, is_ddl, origin: it.source.clone(), text: it.text.clone() }
     });
     let commands = past.commands.iter().map(|it| Event {
         time_ms: it.time_ms,
         tone: Tone::Neutral,
         kind: "Command".to_owned(),
+        is_ddl: false,
         origin: it.caller.clone(),
         text: format!("`{}` {}", it.command.replace('`', ""), it.outcome),
     });
@@ -72,7 +77,7 @@ pub(super) fn list(frame: &Frame, events: &[Event]) -> Markup {
                 li data-event=(event.kind) {
                     span.pulse.(event.tone) { (event.kind) }
                     p {
-                        @if event.kind == "DDL" { span.mono { (event.text) } } @else { (ui::prose(&event.text)) }
+                        @if event.is_ddl { span.mono { (event.text) } } @else { (ui::prose(&event.text)) }
                         @if !event.origin.is_empty() { " " span.tag { (event.origin) } }
                     }
                     span.muted title=(format::time(event.time_ms, "%F %T UTC")) { (frame.age(event.time_ms)) " ago" }

@@ -1,7 +1,11 @@
 //! The items of a checklist, each finding with its fix.
 
+use dm_cutover_machine::checklist::Topic;
 use dm_model::human::plural;
-use dm_proto::pb;
+use dm_proto::{
+    cutover::{FindingSeverity, ItemState},
+    pb,
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -36,29 +40,37 @@ pub(super) fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
     }
 }
 
-/// For the state of an item, or the severity of a finding.
-pub(super) fn tone(state: &str) -> Tone {
-    match state {
-        "ok" => Tone::Good,
-        "blocks" => Tone::Bad,
-        "warning" | "accepted" => Tone::Warn,
-        _ => Tone::Neutral,
+pub(super) fn finding_tone(finding: &pb::CutoverFinding) -> Tone {
+    match finding.severity() {
+        Some(FindingSeverity::Blocks) => Tone::Bad,
+        Some(FindingSeverity::Warning) => Tone::Warn,
+        Some(FindingSeverity::NotChecked) | None => Tone::Neutral,
+    }
+}
+
+fn badge(item: &pb::CutoverItem) -> Markup {
+    match item.state() {
+        Some(ItemState::Ok) => ui::badge(Tone::Good, "OK"),
+        Some(ItemState::Blocks) => ui::badge(Tone::Bad, &item.state),
+        Some(ItemState::Warning | ItemState::Accepted) => ui::badge(Tone::Warn, &item.state),
+        Some(ItemState::NotChecked) | None => ui::badge(Tone::Neutral, &item.state),
     }
 }
 
 fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Action>) -> Markup {
     let (open, folded) = item.findings.split_at(item.findings.len().min(N_OPEN_FINDINGS));
     let shown = |it: &pb::CutoverFinding| {
-        let tone = if item.state == "accepted" { Tone::Warn } else { tone(&it.severity) };
+        let tone = if item.state() == Some(ItemState::Accepted) { Tone::Warn } else { finding_tone(it) };
         // Only the fixes of Data are commands on this task.
-        let workaround = if item.name == "data" && it.command.is_empty() { it.fix.clone() } else { String::new() };
+        let workaround =
+            if item.name == Topic::Data.name() && it.command.is_empty() { it.fix.clone() } else { String::new() };
         let actions = suggested(&pb::ProcessError { workaround, ..Default::default() }, &[("task", task)], None);
         html! { div.found.(tone) { (finding(frame, it)) (ui::fixes(frame, &actions)) } }
     };
     html! {
         li data-key=(item.name) data-item=(item.name) data-state=(item.state) {
             h3 { (item.title) }
-            div { (ui::badge(tone(&item.state), if item.state == "ok" { "OK" } else { &item.state })) }
+            div { (badge(item)) }
             div.stack {
                 p { (ui::prose(&item.summary)) }
                 @for it in open { (shown(it)) }

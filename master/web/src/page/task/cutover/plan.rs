@@ -1,5 +1,6 @@
 //! Before a cutover: the verdict, the main button, the checklist and the options, as one form.
 
+use dm_cutover_machine::checklist::Topic;
 use dm_proto::pb;
 use maud::{Markup, html};
 
@@ -122,7 +123,8 @@ impl<'a> Plan<'a> {
         };
         // The item Writers asks for this consent if it needs it.
         let asks_consent = self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
-        let has_proxies = self.checklist.is_some_and(|(list, _)| list.items.iter().any(|it| it.name == "proxies"));
+        let has_proxies =
+            self.checklist.is_some_and(|(list, _)| list.items.iter().any(|it| it.name == Topic::Proxies.name()));
         let switches = CUTOVER.switches.iter().filter(|(name, _)| match *name {
             "stop-others" => !asks_consent,
             "close-sessions" | "move-idle-transactions" => has_proxies,

@@ -1,7 +1,14 @@
 //! A cutover that has begun: its state with the downtime clock, what it needs from a person, and its steps.
 
+use dm_cutover_machine::{
+    Step,
+    options::{BlockKind, TrafficCommand},
+};
 use dm_model::human::{UNKNOWN, first_of, millis};
-use dm_proto::pb::{self, CutoverOp, CutoverStage};
+use dm_proto::{
+    cutover::StepState,
+    pb::{self, CutoverOp, CutoverStage},
+};
 use maud::{Markup, html};
 
 use super::{checklist, report};
@@ -34,7 +41,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
         div.stack id="problems" {
             @if status.needs_decision { (decision(frame, cutover)) } @else { (outstanding(frame, cutover, command)) }
             @for it in &status.findings {
-                div.card.pad.problem.(checklist::tone(&it.severity)) data-finding=(it.code) { (finding(frame, it)) }
+                div.card.pad.problem.(checklist::finding_tone(it)) data-finding=(it.code) { (finding(frame, it)) }
             }
         }
     }
@@ -111,19 +118,19 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
             }
         } @else { "the limit is " (millis(status.max_downtime_ms)) }
     };
-    let (block, means) = match status.sources.first().map_or("", |it| it.block.as_str()) {
-        "" => (UNKNOWN, "not planned yet"),
+    let (block, means) = match status.sources.first().and_then(|source| BlockKind::parse(&source.block)) {
+        None => (UNKNOWN, "not planned yet"),
         _ if cutover.is_over() => ("Lifted", "the source is writable"),
         _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => ("Mixed", "differs by source"),
-        "accounts" => ("Accounts", "locks the application's accounts"),
-        "server" => ("Server", "makes the source read-only"),
-        _ => ("External", "you stop the application"),
+        Some(BlockKind::Accounts) => ("Accounts", "locks the application's accounts"),
+        Some(BlockKind::Server) => ("Server", "makes the source read-only"),
+        Some(BlockKind::External) => ("External", "you stop the application"),
     };
-    let watch = status.steps.iter().rfind(|step| step.name == "watch").map_or("", |step| step.state.as_str());
+    let watch = status.steps.iter().rfind(|step| step.name == Step::Watch.as_str()).and_then(pb::CutoverStep::state);
     let (late, note) = match watch {
         _ if cutover.has_late_writes() => ("Found", "on the former source"),
-        "running" => ("None so far", "DM watches the former source"),
-        "done" => ("None seen", "the watch has ended"),
+        Some(StepState::Running) => ("None so far", "DM watches the former source"),
+        Some(StepState::Done) => ("None seen", "the watch has ended"),
         _ => (UNKNOWN, "watched after the commit point"),
     };
     html! {
@@ -153,7 +160,7 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
             div.pad.stack {
                 @if cutover.0.master_runs_commands {
                     p { "The leader runs it from its configuration. If it cannot succeed, do its work yourself, and report that." }
-                } @else if name == "pause" {
+                } @else if TrafficCommand::parse(name) == Some(TrafficCommand::Pause) {
                     p { "The dmctl that started the cutover runs it. If that dmctl is gone, the cutover undoes itself." }
                 } @else {
                     p { "The dmctl that started the cutover runs it. If that dmctl is gone, run the command yourself, and report that." }
@@ -166,7 +173,7 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
 }
 
 fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
-    html! { div.found.(checklist::tone(&finding.severity)) { (checklist::finding(frame, finding)) } }
+    html! { div.found.(checklist::finding_tone(finding)) { (checklist::finding(frame, finding)) } }
 }
 
 /// Consecutive steps of the outage form one group.
@@ -183,19 +190,19 @@ fn step_list(status: &pb::CutoverStatus) -> Markup {
 }
 
 fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Markup {
-    let tone = match step.state.as_str() {
-        "done" => Tone::Good,
-        "running" => Tone::Busy,
-        "failed" => Tone::Bad,
-        _ => Tone::Neutral,
+    let tone = match step.state() {
+        Some(StepState::Done) => Tone::Good,
+        Some(StepState::Running) => Tone::Busy,
+        Some(StepState::Failed) => Tone::Bad,
+        Some(StepState::Waiting) | None => Tone::Neutral,
     };
     html! {
         li.(tone) data-step=(step.name) data-state=(step.state) {
             div {
                 (step.title) span.unseen { ", " (step.state) }
-                @if step.state == "running" && !status.waiting_for.is_empty() { small data-waiting { "Waits for " (status.waiting_for) } }
+                @if step.state() == Some(StepState::Running) && !status.waiting_for.is_empty() { small data-waiting { "Waits for " (status.waiting_for) } }
             }
-            span.num.muted { @if step.state != "waiting" { (millis(step.duration_ms)) } }
+            span.num.muted { @if step.has_begun() { (millis(step.duration_ms)) } }
         }
     }
 }

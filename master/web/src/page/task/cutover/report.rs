@@ -1,7 +1,10 @@
 //! The evidence that a cutover leaves: its write blocks, its commit point, its scripts and its validation report.
 
 use dm_model::human::{count, plural};
-use dm_proto::pb::{self, CutoverOp};
+use dm_proto::{
+    pb::{self, CutoverOp},
+    validation::{ReportedState, ShownVerdict},
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -17,10 +20,15 @@ use crate::{
 /// The page with the result of each table at the commit point.
 pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportResponse) -> String {
     let listing = Listing::new(&frame.url);
-    let tone = |state: &str| match state {
-        "valid" | "equal" => Tone::Good,
-        "different" => Tone::Bad,
-        _ => Tone::Warn,
+    let verdict_tone = match report.verdict() {
+        Some(ShownVerdict::Valid) => Tone::Good,
+        Some(ShownVerdict::Different) => Tone::Bad,
+        Some(ShownVerdict::Stale | ShownVerdict::Incomplete) | None => Tone::Warn,
+    };
+    let table_tone = |table: &pb::ReportedTable| match table.state() {
+        Some(ReportedState::Equal) => Tone::Good,
+        Some(ReportedState::Different) => Tone::Bad,
+        Some(ReportedState::Accepted | ReportedState::Pending | ReportedState::NotCompared) | None => Tone::Warn,
     };
     let tables = html! {
         table {
@@ -29,7 +37,7 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
                 tr data-table=(table.src_table) {
                     th scope="row" { (format::table(&table.src_table)) small { (table.source) } }
                     td data-label="Result" {
-                        (ui::badge(tone(&table.state), &format::sentence(&table.state)))
+                        (ui::badge(table_tone(table), &format::sentence(&table.state)))
                         @for note in &table.notes { small { (ui::prose(note)) } }
                     }
                     td.num data-label="Rows" { (count(table.rows)) }
@@ -40,7 +48,7 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
     };
     let body = html! {
         (layout::heading(
-            html! { "Validation report " (ui::badge(tone(&report.verdict), &format::sentence(&report.verdict))) },
+            html! { "Validation report " (ui::badge(verdict_tone, &format::sentence(&report.verdict))) },
             html! { bdi { (task) } " at its commit point, " (report.created_at) },
             html! { a.button href=(Url::task(task, "cutover")) { "Back" } },
         ))

@@ -1,0 +1,96 @@
+//! Typed access to the status and the checklist of a cutover.
+
+use crate::{pb, words::words};
+
+words! {
+    /// Why a cutover is undone.
+    UndoCause {
+        /// The checklist blocks.
+        NotReady = "not-ready",
+        Failed = "failed",
+        TimedOut = "timed-out",
+        Cancelled = "cancelled",
+        /// The dmctl that attended the cutover has disappeared.
+        ClientGone = "client-gone",
+        LeaderChanged = "leader-changed",
+        /// A rehearsal has succeeded.
+        Rehearsed = "rehearsed",
+        Abandoned = "abandoned",
+        FellBack = "fell-back",
+    }
+}
+
+words! {
+    /// How far a step has come.
+    StepState {
+        /// The cutover has not entered the step yet.
+        Waiting = "waiting",
+        Running = "running",
+        Done = "done",
+        Failed = "failed",
+    }
+}
+
+words! {
+    /// The result of an item of the checklist.
+    ItemState {
+        Ok = "ok",
+        Warning = "warning",
+        NotChecked = "not checked",
+        Blocks = "blocks",
+        /// The item would block, but the operator has accepted it.
+        Accepted = "accepted",
+    }
+}
+
+words! {
+    /// What a finding means for the cutover.
+    FindingSeverity {
+        Warning = "warning",
+        NotChecked = "not checked",
+        Blocks = "blocks",
+    }
+}
+
+impl pb::CutoverStatus {
+    /// `None` unless the cutover is being undone, or has been.
+    pub fn cause(&self) -> Option<UndoCause> {
+        UndoCause::parse(&self.cause)
+    }
+
+    /// Whether an operator has returned to the source after the commit point.
+    pub fn is_taken_back(&self) -> bool {
+        matches!(self.cause(), Some(UndoCause::Abandoned | UndoCause::FellBack))
+    }
+}
+
+impl pb::CutoverStep {
+    /// How far the step has come.
+    pub fn state(&self) -> Option<StepState> {
+        StepState::parse(&self.state)
+    }
+
+    /// Whether the cutover has entered the step.
+    pub fn has_begun(&self) -> bool {
+        self.state() != Some(StepState::Waiting)
+    }
+}
+
+impl pb::CutoverItem {
+    /// The result of the item.
+    pub fn state(&self) -> Option<ItemState> {
+        ItemState::parse(&self.state)
+    }
+}
+
+impl pb::CutoverFinding {
+    /// What the finding means for the cutover.
+    pub fn severity(&self) -> Option<FindingSeverity> {
+        FindingSeverity::parse(&self.severity)
+    }
+
+    /// Whether the finding is more than a warning or a gap in the checks.
+    pub fn blocks(&self) -> bool {
+        self.severity() == Some(FindingSeverity::Blocks)
+    }
+}
