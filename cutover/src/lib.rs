@@ -13,7 +13,6 @@ mod address;
 pub mod checklist;
 mod failure;
 mod inventory;
-mod list;
 mod migration;
 pub mod proof;
 pub mod reverse;
@@ -23,6 +22,5 @@ pub use self::{
     address::Address,
     failure::{Failure, Result},
     inventory::{Inventory, InventoryTable, Sequence, TargetTable},
-    list::listed,
     migration::{Migration, Source},
 };

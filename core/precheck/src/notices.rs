@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_insight::retention::Settings;
-use dm_model::TableName;
+use dm_model::{TableName, human};
 use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, source::retention};
 
 use crate::{
@@ -35,13 +35,14 @@ fn by_kind(mut objects: Vec<(String, TableName)>, severity: CheckState) -> impl 
         kinds.entry(kind).or_default().push(name.to_string());
     }
     kinds.into_iter().rev().map(move |(kind, names)| {
-        let verb = if names.len() == 1 { " is" } else { "s are" };
-        Finding::new(severity, format!("{} {kind}{verb} not replicated: {}", names.len(), names.join(", ")))
-            .with_instruction(if severity == CheckState::Success {
+        let subject = human::inflected(names.len(), &format!("{kind} is"), &format!("{kind}s are"));
+        Finding::new(severity, format!("{subject} not replicated: {}", human::list(names))).with_instruction(
+            if severity == CheckState::Success {
                 "The rows that they write are replicated. `dmctl cutover` creates these objects in the target."
             } else {
                 "Create them in the target after the copy."
-            })
+            },
+        )
     })
 }
 

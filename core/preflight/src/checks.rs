@@ -14,6 +14,7 @@ use dm_migration::{
 use dm_model::{
     Flavor, TableName,
     error::{Coded, Report},
+    human::short_list,
     server::check,
 };
 use dm_mysql::text::literal;
@@ -121,15 +122,13 @@ impl<'a> Target<'a> {
     }
 
     async fn check_empty(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
-        const MAX_NAMES: usize = 5;
         let tables: Vec<_> = wanted.iter().filter(|it| self.existing.contains(&folded(&self.server, it))).collect();
         let found = self.server.have_rows(&tables).await?.into_iter().zip(tables);
         let filled: Vec<String> = found.filter(|(has_rows, _)| *has_rows).map(|(_, it)| it.to_string()).collect();
-        let names = match filled.len() {
-            0 => return Ok(()),
-            1..=MAX_NAMES => filled.join(", "),
-            n_tables => format!("{} and {} more", filled[..MAX_NAMES].join(", "), n_tables - MAX_NAMES),
-        };
+        if filled.is_empty() {
+            return Ok(());
+        }
+        let names = short_list(filled);
         Err(refusal(TARGET_HAS_ROWS, format!("tables of {} already have rows: {names}", self.server.title)))
     }
 

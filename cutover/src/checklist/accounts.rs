@@ -12,14 +12,17 @@ use dm_cutover_machine::{
     plan,
 };
 use dm_cutover_rules::account::{Account, Destination, Fault, Reach, Scripts};
-use dm_model::Product;
+use dm_model::{
+    Product,
+    human::{plural, short_list, short_list_of_clauses},
+};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Address, Migration, Result,
     checklist::{
         objects::{Needs, Objects, current_user},
-        problem::{Problem, counted, listed, reason},
+        problem::{Problem, reason},
         script_command,
     },
 };
@@ -103,10 +106,10 @@ pub(crate) async fn review(
             "Not all accounts can be read.".to_owned()
         }
         0 => "No account but root and DM's own is known to use the migrated databases.".to_owned(),
-        n_accounts => format!("Checked {} with access to the migrated databases.", counted(n_accounts, "account")),
+        n_accounts => format!("Checked {} with access to the migrated databases.", plural(n_accounts, "account")),
     };
     if !unchecked.is_empty() {
-        let accounts = listed(unchecked, ", ");
+        let accounts = short_list(unchecked);
         match has_application {
             true => {
                 summary += &format!(" The target lacks {accounts}, with only global privileges and no session in them.")
@@ -166,18 +169,19 @@ fn describe(
     let (target, mut findings) = (migration.target_address(), Vec::new());
     if !missing.is_empty() {
         let names = if scripts.object_grants.is_empty() { &["accounts"][..] } else { &["accounts", "object-grants"] };
-        findings
-            .push(Problem::MissingAccess { what: listed(missing, "; ") }.blocks([script_command(migration, names)]));
+        findings.push(
+            Problem::MissingAccess { what: short_list_of_clauses(missing) }.blocks([script_command(migration, names)]),
+        );
     }
     if !on_columns.is_empty() {
-        findings.push(Problem::ColumnPrivileges { privileges: listed(on_columns, "; ") }.blocks([]));
+        findings.push(Problem::ColumnPrivileges { privileges: short_list_of_clauses(on_columns) }.blocks([]));
     }
     if !passwords.is_empty() {
-        let problem = Problem::NeedsPassword { accounts: listed(&passwords, ", ") };
+        let problem = Problem::NeedsPassword { accounts: short_list(&passwords) };
         findings.push(problem.blocks_until(&target, passwords.iter().map(set_password)));
     }
     if !plugins.is_empty() {
-        let accounts = listed(plugins.iter().map(|(name, plugin)| format!("{name} ({plugin})")), ", ");
+        let accounts = short_list(plugins.iter().map(|(name, plugin)| format!("{name} ({plugin})")));
         findings.push(
             Problem::UnusablePlugin { accounts }
                 .blocks_until(&target, plugins.iter().map(|(name, _)| set_password(name))),
@@ -185,10 +189,10 @@ fn describe(
     }
     if !locked.is_empty() {
         let commands = locked.iter().map(|name| format!("ALTER USER {name} ACCOUNT UNLOCK;"));
-        findings.push(Problem::Locked { accounts: listed(&locked, ", ") }.blocks_until(&target, commands));
+        findings.push(Problem::Locked { accounts: short_list(&locked) }.blocks_until(&target, commands));
     }
     if !changed.is_empty() {
-        findings.push(Problem::OtherPassword { accounts: listed(changed, ", ") }.finding(Severity::Warning));
+        findings.push(Problem::OtherPassword { accounts: short_list(changed) }.finding(Severity::Warning));
     }
     findings
 }

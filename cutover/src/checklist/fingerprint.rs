@@ -9,14 +9,11 @@ use std::{
 };
 
 use dm_cutover_rules::writes::Scope;
-use dm_model::TableName;
+use dm_model::{TableName, human::short_list};
 use dm_mysql::{inspector::Inspector, schema::SYSTEM_SCHEMAS, text::literal};
 use dm_rules::online_ddl::TableKind;
 
-use crate::{
-    Inventory, Migration, Result, Source,
-    checklist::problem::{Problem, listed},
-};
+use crate::{Inventory, Migration, Result, Source, checklist::problem::Problem};
 
 /// A table of `information_schema`, whose rows belong to the object `schema`.`name`.
 struct Listing {
@@ -153,7 +150,7 @@ impl Fingerprint {
                 }
             };
             if !changed.is_empty() {
-                return Err(Problem::Changed { id: source.id().clone(), objects: listed(changed, ", ") }.into());
+                return Err(Problem::Changed { id: source.id().clone(), objects: short_list(changed) }.into());
             }
         }
         Ok(())

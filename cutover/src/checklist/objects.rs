@@ -22,18 +22,17 @@ use dm_cutover_rules::{
     routes::Routes,
     script::Section,
 };
-use dm_model::TableName;
+use dm_model::{
+    TableName,
+    human::{plural, short_list},
+};
 use dm_mysql::inspector::Inspector;
 
 use crate::{Address, Inventory, Migration, Result};
 
 pub(crate) use self::privileges::{Needs, current_user};
 use self::{restoration::Restoration, source::SourceObjects};
-use crate::checklist::{
-    definitions, dialects,
-    problem::{Problem, counted, listed},
-    settings::set_globally,
-};
+use crate::checklist::{definitions, dialects, problem::Problem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
@@ -105,7 +104,7 @@ impl Objects {
         let (creatable, findings) = Box::pin(target::creatable(migration, &readable)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
-            objects.findings.push(Problem::Refused { objects: listed(&inventory.unscripted_objects, ", ") }.blocks([]));
+            objects.findings.push(Problem::Refused { objects: short_list(&inventory.unscripted_objects) }.blocks([]));
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
         let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
@@ -133,15 +132,15 @@ impl Objects {
         let count = |kind| self.creatable.iter().filter(|it| it.object.kind == kind).count();
         let kinds = [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event];
         let kinds = kinds.into_iter().filter(|kind| count(*kind) > 0);
-        let kinds: Vec<String> = kinds.map(|kind| counted(count(kind), &kind.keyword().to_lowercase())).collect();
+        let kinds: Vec<String> = kinds.map(|kind| plural(count(kind), &kind.keyword().to_lowercase())).collect();
         let mut summary = match self.creatable.len() {
             0 if self.has_hidden => "Not all objects can be read.".to_owned(),
             0 if self.missing.is_empty() => "The target lacks no view, routine, trigger or event.".to_owned(),
-            0 => format!("The target lacks {}.", counted(self.missing.len(), "object")),
+            0 => format!("The target lacks {}.", plural(self.missing.len(), "object")),
             _ => format!("The cutover creates {}.", kinds.join(", ")),
         };
         if !self.disabled_events.is_empty() {
-            summary += &format!(" It enables {}.", counted(self.disabled_events.len(), "event"));
+            summary += &format!(" It enables {}.", plural(self.disabled_events.len(), "event"));
         }
         if let n_triggers @ 1.. = count(Kind::Trigger) {
             let pause_ms = (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
@@ -279,5 +278,5 @@ fn is_passive(creation: &Creation) -> bool {
 }
 
 fn titles<'a>(objects: impl IntoIterator<Item = &'a Creation>) -> String {
-    listed(objects.into_iter().map(Creation::title), ", ")
+    short_list(objects.into_iter().map(Creation::title))
 }

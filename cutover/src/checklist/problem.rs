@@ -1,13 +1,12 @@
 //! What the checklist can find, each with its code and what to do.
 
 use dm_cutover_machine::checklist::{Finding, Severity};
-
-use crate::Address;
-pub(crate) use crate::listed;
 use dm_model::{
     Provider, SourceId, TableName,
     error::{Class, Code, Coded, Level, Scope},
 };
+
+use crate::Address;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
@@ -190,9 +189,4 @@ impl Coded for Problem {
 pub(crate) fn reason(error: &dm_mysql::Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
     causes.last().map(ToString::to_string).unwrap_or_default()
-}
-
-/// As in "1 table" and "2 tables".
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

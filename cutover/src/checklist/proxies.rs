@@ -12,14 +12,14 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::Account,
 };
-use dm_model::shell_word;
+use dm_model::{human::short_list, shell_word};
 use dm_proto::proxy::{Census, ClientSession};
 
 use self::{
     problem::{Obstacle, Problem},
     remainder::Remainder,
 };
-use crate::{Inventory, Migration, Result, listed};
+use crate::{Inventory, Migration, Result};
 
 /// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks` are the accounts that DM
 /// has locked in the target and will unlock. `None`: the task has no proxy.
@@ -64,10 +64,10 @@ pub async fn review_proxies(
     findings.extend(groups.into_iter().map(|(obstacle, sessions)| {
         let name =
             |it: &ClientSession| format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection);
-        let sessions = listed(sessions.into_iter().map(name), ", ");
+        let sessions = short_list(sessions.into_iter().map(name));
         Finding::new(obstacle.severity(), &Problem::Sessions { obstacle, sessions })
     }));
-    let names = listed(proxies.iter().map(|(name, _)| name), ", ");
+    let names = short_list(proxies.iter().map(|(name, _)| name));
     let mut summary = format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
     if n_untried > 0 {
         summary +=
@@ -81,8 +81,8 @@ fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item 
     let (merged, single): (Vec<_>, Vec<_>) = inventory.tables.values().partition(|it| it.shards.len() > 1);
     let routes = single.iter().flat_map(|table| table.shards.iter().map(|shard| (&shard.name, &table.name)));
     let renamed = routes.filter(|(from, to)| inventory.key(from) != inventory.key(to));
-    let renamed = listed(renamed.map(|(from, to)| format!("{from} to {to}")), ", ");
-    let merged = listed(merged.iter().map(|it| &it.name), ", ");
+    let renamed = short_list(renamed.map(|(from, to)| format!("{from} to {to}")));
+    let merged = short_list(merged.iter().map(|it| &it.name));
     [
         (migration.sources.len() > 1).then_some(Problem::SeveralSources),
         (!merged.is_empty()).then_some(Problem::Merged { tables: merged }),

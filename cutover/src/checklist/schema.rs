@@ -10,17 +10,17 @@ use dm_cutover_rules::{
     script::Section,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{
+    TableName,
+    human::{plural, short_list, short_list_of_clauses},
+    name::quote_identifier,
+};
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
 use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
 
 use crate::{
     Inventory, InventoryTable, Migration, Result, TargetTable,
-    checklist::{
-        dialects, is_way_back,
-        problem::{Problem, counted, listed},
-        script_command,
-    },
+    checklist::{dialects, is_way_back, problem::Problem, script_command},
 };
 
 /// With more tables to repair, they share one finding, and the fix is the script.
@@ -70,8 +70,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         for parent in target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it))) {
             children.entry(parent).or_default().insert(&table.name);
         }
-        let describe =
-            |found: &[Difference]| format!("{} {}", table.name, listed(found.iter().map(|it| &it.text), ", "));
+        let describe = |found: &[Difference]| format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)));
         let sql = schema::repair(&table.name, &found);
         let (fixed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
         repairs.extend(sql.map(|sql| Section { title: describe(&fixed), statements: vec![sql], refusal: None }));
@@ -83,8 +82,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     for (parent, children) in children {
         let refusal = target.try_execute(&format!("SELECT 1 FROM {parent} LIMIT 0"), "look for a table").await?;
         if refusal.is_some_and(|(number, _)| NO_SUCH_TABLE.contains(&number)) {
-            others
-                .push(format!("{parent} does not exist, although foreign keys of {} need it", listed(children, ", ")));
+            others.push(format!("{parent} does not exist, although foreign keys of {} need it", short_list(children)));
         }
     }
     let mut findings = Vec::new();
@@ -94,24 +92,23 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     };
     findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
-        let differences = listed(repairs.iter().map(|it| &it.title), "; ");
+        let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
         findings = vec![Problem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
     }
     if !others.is_empty() {
-        findings.push(Problem::SchemaBeyondRepair { differences: listed(&others, "; ") }.blocks([]));
+        findings.push(Problem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }.blocks([]));
     }
     repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
     if !unparsed.is_empty() {
-        findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked));
+        findings.push(Problem::UnparsedTables { tables: short_list(unparsed) }.finding(Severity::NotChecked));
     }
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
-        Problem::OtherCollation { from, to, columns: listed(columns, ", ") }.finding(Severity::Warning)
+        Problem::OtherCollation { from, to, columns: short_list(columns) }.finding(Severity::Warning)
     }));
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
-        Problem::ShardColumn { column, tables: listed(tables, ", ") }.finding(Severity::Warning)
+        Problem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
     }));
-    let summary =
-        format!("Compared the columns, keys and constraints of {}.", counted(inventory.tables.len(), "table"));
+    let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
     Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
 }
 

@@ -8,7 +8,10 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Item, Topic};
-use dm_model::{Flavor, TableName};
+use dm_model::{
+    Flavor, TableName,
+    human::{plural, short_list},
+};
 use dm_mysql::{
     inspector::{Inspector, Row},
     text::literal,
@@ -19,7 +22,7 @@ use crate::{
     checklist::{
         definitions::unless_denied,
         objects::Needs,
-        problem::{self, Problem, counted, listed},
+        problem::{self, Problem},
     },
 };
 
@@ -37,13 +40,13 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         denied.iter().for_each(|table| PRIVILEGES.iter().for_each(|it| needs.on_schema(it, &table.schema)));
         let grants = needs.statements(&mut target).await?;
         findings.push(
-            Problem::MayNotAnalyze { tables: listed(&denied, ", ") }.blocks_until(&migration.target_address(), grants),
+            Problem::MayNotAnalyze { tables: short_list(&denied) }.blocks_until(&migration.target_address(), grants),
         );
     }
     let summary = match (allowed.len(), denied.len()) {
         (0, 0) => "The statistics of all tables are current.".to_owned(),
-        (0, n_denied) => format!("The statistics of {} are stale.", counted(n_denied, "table")),
-        (n_allowed, _) => format!("The cutover analyses {} first.", counted(n_allowed, "table")),
+        (0, n_denied) => format!("The statistics of {} are stale.", plural(n_denied, "table")),
+        (n_allowed, _) => format!("The cutover analyses {} first.", plural(n_allowed, "table")),
     };
     Ok(Item::new(Topic::Statistics, summary, findings))
 }

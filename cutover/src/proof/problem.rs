@@ -1,9 +1,12 @@
 //! Why the target's rows are not proven equal to the sources'; each with its code and fix.
 
+use std::fmt::Display;
+
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
     SourceId,
     error::{Class, Code, Coded, Level, Scope},
+    human::short_list,
 };
 use jiff::SignedDuration;
 
@@ -88,6 +91,6 @@ impl Coded for Problem {
 }
 
 /// The first of `items` and the number of the rest; `None` if there are none.
-pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    Some(crate::listed(items, ", ")).filter(|it| !it.is_empty())
+pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> Option<String> {
+    Some(short_list(items)).filter(|it| !it.is_empty())
 }

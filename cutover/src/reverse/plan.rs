@@ -10,7 +10,11 @@ use dm_cutover_rules::{
     inverse::{Catalog, Coverage, Inverse, invert},
     rollback_plan::reverse_name,
 };
-use dm_model::{Location, shell_word};
+use dm_model::{
+    Location,
+    human::{short_list, short_list_of_clauses},
+    shell_word,
+};
 use dm_mysql::inspector::Inspector;
 use dm_rules::{
     block_allow::is_meta_schema,
@@ -19,7 +23,7 @@ use dm_rules::{
 };
 
 use crate::{
-    Failure, Inventory, Migration, Result, Source, listed,
+    Failure, Inventory, Migration, Result, Source,
     reverse::{
         files,
         problem::{Obstacle, Problem},
@@ -76,7 +80,7 @@ pub async fn plan(
     };
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     if !irreversible.is_empty() {
-        obstacles.push((Problem::Irreversible { reasons: listed(irreversible, "; ") }, String::new()));
+        obstacles.push((Problem::Irreversible { reasons: short_list_of_clauses(irreversible) }, String::new()));
     }
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
@@ -172,7 +176,7 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
     let name = reverse_name(migration.task.as_str());
     let mut text = format!("Task {name} will replicate the target's changes back to the source.");
     if !inverse.foreign.is_empty() {
-        text += &format!(" It leaves out what did not come from the source: {}.", listed(&inverse.foreign, ", "));
+        text += &format!(" It leaves out what did not come from the source: {}.", short_list(&inverse.foreign));
     }
     text
 }

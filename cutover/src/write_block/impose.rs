@@ -14,6 +14,7 @@ use dm_cutover_machine::{
     plan::{Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::{Session, Transaction};
+use dm_model::human::short_list;
 use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -23,7 +24,7 @@ use crate::{
         activity::{self, POLL, QUIET_POLL},
         binlog::{Cursor, Write},
         kill,
-        problem::{Problem, list},
+        problem::Problem,
         restriction::{Change, State, locked_accounts},
     },
 };
@@ -83,7 +84,7 @@ pub async fn impose(
     if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
         return Err(problem.into());
     }
-    let bypassed = Problem::Bypassed { id: source.id().clone(), sessions: list(killed.values()) };
+    let bypassed = Problem::Bypassed { id: source.id().clone(), sessions: short_list(killed.values()) };
     Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 

@@ -2,15 +2,12 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_cutover_rules::writers::Session;
-use dm_model::Provider;
+use dm_model::{Provider, human::short_list};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Result, Source,
-    write_block::{
-        activity,
-        problem::{Problem, list},
-    },
+    write_block::{activity, problem::Problem},
 };
 
 const UNKNOWN_THREAD: u16 = 1094;
@@ -38,7 +35,7 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
 /// Reports sessions that pass the block, with the statements that end them.
 pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&Session]) -> Finding {
     let command = source.address().script(sessions.iter().map(|it| statement(server, it.id) + ";"));
-    Problem::Intruders { id: source.id().clone(), sessions: list(sessions) }
+    Problem::Intruders { id: source.id().clone(), sessions: short_list(sessions) }
         .to_finding(Severity::Fatal)
         .with_command(command)
 }

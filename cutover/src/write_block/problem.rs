@@ -175,8 +175,3 @@ impl Coded for Problem {
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
-
-/// The first of `items`, separated by commas, and the number of the rest.
-pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    crate::listed(items, ", ")
-}

@@ -8,14 +8,14 @@ use dm_cutover_machine::{
     plan::{Account, Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::Footprint;
-use dm_model::TableName;
+use dm_model::{TableName, human::short_list};
 use dm_mysql::{inspector::Inspector, text::literal};
 
 use crate::{
     Result,
     write_block::{
         activity, grant_tables, kill,
-        problem::{Problem, list},
+        problem::Problem,
         query::{parse_account, quote_account, rows},
     },
 };
@@ -90,7 +90,7 @@ pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock, held: &B
         let logins = grant_tables::read(session).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
         let passing = logins.iter().filter(|it| it.passes_read_only && !it.is_locked).map(|it| &it.account);
         let is_planned = |account: &Account| block.restrictions.contains(&Restriction::LockedAccount(account.clone()));
-        let accounts = list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
+        let accounts = short_list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
         if !accounts.is_empty() {
             return Err(Problem::Readmitted { accounts }.into());
         }

@@ -13,7 +13,7 @@ use dm_cutover_machine::{
     plan::{Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::{Class, Footprint, Session, Situation};
-use dm_model::server::check::Requirement;
+use dm_model::{human::short_list, server::check::Requirement};
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ use crate::{
         census::{Census, connect_all},
         grant_tables,
         privileges::{Need, User},
-        problem::{Problem, list},
+        problem::Problem,
         restriction::{Change, State, locked_accounts},
     },
 };
@@ -51,7 +51,7 @@ impl Survey {
         let [source] = &migration.sources[..] else { return Ok(None) };
         let mut sessions = activity::sessions(&mut source.connect().await?).await?;
         sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
-        let problem = Problem::Bypassing { id: source.id().clone(), sessions: list(&sessions) };
+        let problem = Problem::Bypassing { id: source.id().clone(), sessions: short_list(&sessions) };
         Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
     }
 }
@@ -119,7 +119,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
     findings.extend(Suspects::findings(suspects, migration, &censuses));
     let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
     if migration.options.block != Some(BlockKind::External) {
-        let names = list(migration.options.accounts.iter().filter(is_unknown));
+        let names = short_list(migration.options.accounts.iter().filter(is_unknown));
         findings.extend((!names.is_empty()).then(|| Problem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
     }
     Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })

@@ -190,7 +190,10 @@ fn worker_reason(
     }
     match wait {
         Some(Millis(ms)) if ms > 0 => {
-            format!("waits for a source: workers and placements have to be quiet for {} s more", ms.div_ceil(1000))
+            format!(
+                "waits for a source: workers and placements have to be quiet for {} more",
+                human::seconds(ms.div_ceil(1000))
+            )
         }
         Some(_) | None => "waits for a source: those of fuller workers cannot be moved just now".to_owned(),
     }

@@ -5,11 +5,12 @@ pub(crate) mod stream;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dm_cutover::{Migration, Result, Source, listed};
+use dm_cutover::{Migration, Result, Source};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
 };
+use dm_model::human::{short_list, short_list_of_clauses};
 use dm_proto::proxy::{Census, ClientSession, Survey, answer, question};
 use dm_proxy_gate::{Order, Phase};
 use dm_proxy_protocol::Programs;
@@ -73,7 +74,7 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
         let reason = match timeout(limit, stopped).await {
             Ok(Ok(Stopped { instances, connections, closed })) if instances.is_subset(&prepared) => {
                 if !closed.is_empty() {
-                    let closed = Problem::SessionsClosed { sessions: listed(closed, "; ") };
+                    let closed = Problem::SessionsClosed { sessions: short_list_of_clauses(closed) };
                     run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)])).await?;
                 }
                 return Ok((Event::Held { attempt, instances }, connections));
@@ -122,7 +123,7 @@ async fn stopped(
                     stopped.closed.extend(link.report.closed.iter().map(describe));
                 }
                 Some(link) if link.status.obeys(&directive) && link.status.phase == Phase::Forwarding => {
-                    let sessions = listed(link.report.obstacles.iter().map(describe), "; ");
+                    let sessions = short_list_of_clauses(link.report.obstacles.iter().map(describe));
                     let colon = if sessions.is_empty() { "" } else { ": " };
                     return Err(format!("sessions of dm-proxy {}{colon}{sessions}", proxy.name));
                 }
@@ -132,7 +133,7 @@ async fn stopped(
         if missing.is_empty() {
             return Ok(stopped);
         }
-        on_missing(listed(missing, ", "));
+        on_missing(short_list(missing));
         let changed = tokio::select! {
             biased;
             changed = links.changed() => changed,

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::checklist::Finding;
 use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
-use dm_model::TableName;
+use dm_model::{
+    TableName,
+    human::{short_list, short_list_of_clauses},
+};
 use dm_mysql::inspector::Inspector;
 
 use super::{
@@ -14,12 +17,7 @@ use super::{
 };
 use crate::{
     Inventory, Migration, Result,
-    checklist::{
-        definitions,
-        problem::{Problem, listed},
-        script_command,
-        settings::set_globally,
-    },
+    checklist::{definitions, problem::Problem, script_command, settings::set_globally},
 };
 
 /// The errors for a table or function that does not exist.
@@ -94,12 +92,13 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
     }
     let mut findings = Vec::new();
     if !refused.is_empty() {
-        let objects =
-            listed(refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))), "; ");
+        let objects = short_list_of_clauses(
+            refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))),
+        );
         findings.push(Problem::Refused { objects }.blocks([]));
     }
     if !orphaned.is_empty() {
-        let definers = listed(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(), ", ");
+        let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
         let problem = Problem::MissingDefiner { definers, objects: titles(orphaned) };
         findings.push(problem.blocks([script_command(migration, &["accounts"])]));
     }

@@ -5,6 +5,7 @@ use dm_cutover_machine::{
     plan::Restriction,
 };
 use dm_cutover_rules::{writers::Effect, writes::Scope as _};
+use dm_model::human::short_list;
 use dm_mysql::inspector::Inspector;
 
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
     write_block::{
         census::{Census, Event},
         privileges::{Need, User},
-        problem::{Problem, list},
+        problem::Problem,
         query::{parse_account, quote_account},
     },
 };
@@ -63,14 +64,14 @@ impl Events {
             let statement = |it: &&Event| {
                 format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
             };
-            let problem = Problem::ForeignEvents { id: id(), events: list(writing.iter().map(|it| &it.name)) };
+            let problem = Problem::ForeignEvents { id: id(), events: short_list(writing.iter().map(|it| &it.name)) };
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
         this.needs.extend((!are_all).then_some(Need::ListEvents));
         this.needs.extend((!are_all || !foreign.is_empty()).then_some(Need::ReadRoutines));
         if !opaque.is_empty() {
-            let problem = Problem::OpaqueEvents { id: id(), events: list(opaque.iter().map(|it| &it.name)) };
+            let problem = Problem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
             this.findings.push(problem.to_finding(Severity::Blocks));
         }
         Ok(this)

@@ -8,12 +8,13 @@ use dm_cutover_machine::{
     plan::{Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::{Class, Login, Proposal, Session};
+use dm_model::human::short_list;
 
 use super::Site;
 use crate::write_block::{
     kill,
     privileges::Need,
-    problem::{Problem, list},
+    problem::Problem,
     restriction::{Change, describe, locked_accounts},
 };
 
@@ -69,7 +70,7 @@ impl<'a> BlockOption<'a> {
         let seen: Vec<_> = site.situation.seen().collect();
         let n_sessions = |login: &Login| seen.iter().filter(|(_, it)| it.account == login.account).count();
         let writers = site.census.logins().iter().filter(|it| it.writes && !it.is_locked);
-        let writers = list(writers.filter_map(|it| match (it.class, n_sessions(it)) {
+        let writers = short_list(writers.filter_map(|it| match (it.class, n_sessions(it)) {
             (Class::Application, 0) => Some(it.account.to_string()),
             (_, 0) => None,
             (_, 1) => Some(format!("{} (1 session)", it.account)),
@@ -84,10 +85,13 @@ impl<'a> BlockOption<'a> {
             ("writers", writers),
             (
                 &format!("{choice} `{}`", block.kind.as_str()),
-                if effects.is_empty() { "in force".into() } else { list(effects) },
+                if effects.is_empty() { "in force".into() } else { short_list(effects) },
             ),
-            ("also stopped", list(&proposal.stopped_others)),
-            ("can still write", list(proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>())),
+            ("also stopped", short_list(&proposal.stopped_others)),
+            (
+                "can still write",
+                short_list(proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>()),
+            ),
         ];
         let parts = parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
         format!("Source {}, {}.", block.source, parts.collect::<Vec<_>>().join("; "))
@@ -104,7 +108,7 @@ impl<'a> BlockOption<'a> {
             add(Problem::IsTarget { id: id() });
         }
         if !site.has_account_locks && !self.proposal.locks.is_empty() {
-            let accounts = list(self.proposal.locks.iter().map(|it| &it.account));
+            let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
             add(Problem::NoLocks { id: id(), accounts });
         }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
@@ -119,7 +123,7 @@ impl<'a> BlockOption<'a> {
         if !sessions.is_empty() {
             self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
-            add(Problem::StopsNobody { id: id(), accounts: list(passing.iter().map(|it| &it.account)) });
+            add(Problem::StopsNobody { id: id(), accounts: short_list(passing.iter().map(|it| &it.account)) });
         }
     }
 
@@ -131,10 +135,10 @@ impl<'a> BlockOption<'a> {
             || locked_accounts(&self.block.restrictions).next().is_some();
         if is_new && !stopped_others.is_empty() && !site.migration.options.stops_others {
             let problem =
-                Problem::StopsOthers { id: id(), kind: self.block.kind.as_str(), others: list(stopped_others) };
+                Problem::StopsOthers { id: id(), kind: self.block.kind.as_str(), others: short_list(stopped_others) };
             self.findings.push(problem.to_finding(Severity::Fatal));
         }
-        let accounts = list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
+        let accounts = short_list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
         if !accounts.is_empty() {
             self.findings.push(Problem::Omitted { id: id(), accounts }.to_finding(Severity::Warning));
         }

@@ -11,7 +11,7 @@ use dm_cutover_rules::{
     writers::{Class, Login},
     writes::Scope as _,
 };
-use dm_model::{Flavor, SourceId, TableName, shell_word};
+use dm_model::{Flavor, SourceId, TableName, human::short_list, shell_word};
 use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ use crate::{
         activity::{self, QUIET_POLL},
         binlog::Cursor,
         census::Census,
-        problem::{Problem, list},
+        problem::Problem,
         query::rows,
     },
 };
@@ -77,7 +77,7 @@ impl Suspects {
         let cases = [("uses them", with_suspects), ("does not use them", others)];
         let commands = cases.into_iter().filter_map(command).collect::<Vec<_>>().join("\n");
         let finding = |Self { id, accounts, write }| {
-            let accounts = list(accounts);
+            let accounts = short_list(accounts);
             let problem = match write {
                 Some(what) => Problem::Unexplained { id, what, accounts },
                 None => Problem::Administrators { id, accounts },

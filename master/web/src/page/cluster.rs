@@ -1,6 +1,6 @@
 //! Masters, workers, proxies, and which worker runs each source.
 
-use dm_model::human::{UNKNOWN, bytes, count, plural};
+use dm_model::human::{UNKNOWN, bytes, count, inflected, plural};
 use dm_proto::pb::{self, members::Member};
 use maud::{Markup, html};
 
@@ -100,7 +100,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
             th scope="row" title=(master.name) { (master.name) }
             td data-label="Role" { (ui::badge(tone, role)) }
             td.mono data-label="Address" { @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) } }
-            td data-label="Log lag" { @match master.log_lag { ..=-1 => { (UNKNOWN) } 1 => { "1 entry" } lag => { (count(lag)) " entries" } } }
+            td data-label="Log lag" { @if master.log_lag < 0 { (UNKNOWN) } @else { (inflected(master.log_lag, "entry", "entries")) } }
             td.actions { @if can_lead { (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name))) } }
         }
     }
