@@ -32,7 +32,7 @@ pub struct Member {
     pub target: TableName,
     /// The table definition of the rows that it has written so far. `None` for a member that waits: it is new, and
     /// joins the group. `None` for an active one: its definition is not known yet, so it may need all that the target
-    /// has.
+    /// has. `None` for one that needs a copy: it has written no rows.
     pub table_def: Option<TableDefId>,
     pub state: MemberState,
 }

@@ -70,9 +70,12 @@ impl Coordinator {
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
-                Some((TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. }, _)) => {
+                Some((state @ (TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. }), _)) => {
                     let Some(table_def) = table_def else { continue };
-                    (Some(id(table_def)), MemberState::NeedsCopy)
+                    // A new shard has written no rows yet. With a definition, the lock would assume that the target has
+                    // old values in the columns that the shard lacks, and would not let it add them.
+                    let is_new = matches!(state, TableState::Copy { is_added: true, .. });
+                    ((!is_new).then(|| id(table_def)), MemberState::NeedsCopy)
                 }
                 Some(_) | None => (table_def.map(id), MemberState::Active),
             };
