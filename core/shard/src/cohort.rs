@@ -11,6 +11,7 @@ use dm_model::{TableName, UnixMillis};
 
 use crate::column;
 use crate::ddl::{AnalyzedDdl, ElementChange, Text};
+use crate::ddl_log::{Fingerprint, LoggedDdl};
 use crate::history::Ticket;
 use crate::operator::{Shard, shortened};
 
@@ -34,6 +35,8 @@ pub(crate) struct Waiter<'a> {
 pub(crate) struct ShardClass<'a> {
     pub(crate) ddl: AnalyzedDdl,
     pub(crate) waiters: Vec<Waiter<'a>>,
+    /// The index of this DDL in the log, if the shards are late and the merged table has already had it.
+    pub(crate) repeats: Option<usize>,
 }
 
 /// The waiting shards whose DDLs have the same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so that one
@@ -46,17 +49,13 @@ pub(crate) struct Cohort<'a> {
 impl<'a> Cohort<'a> {
     /// Returns the cohorts, oldest first. Joining shards precede all others, so that a DDL that needs every shard (a
     /// switch) waits for them too.
-    pub(crate) fn all(target: &TableName, merged: &Table, mut waiters: Vec<Waiter<'a>>) -> Vec<Self> {
-        waiters.sort_by_key(|it| (it.before.is_some(), it.since));
-        let mut texts = BTreeMap::new();
-        let classes = grouped(waiters, |it| (it.before.map(|(id, _)| id), it.after.0, it.sql_mode, it.statements));
-        let classes = classes.into_iter().map(|waiters| {
-            let Waiter { statements, sql_mode, before, after, .. } = waiters[0];
-            let text = texts.entry((statements, sql_mode)).or_insert_with(|| Text::read(target, statements, sql_mode));
-            let ddl = before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
-            ShardClass { ddl: ddl.unwrap_or_default(), waiters }
-        });
-        grouped(classes, ShardClass::key).into_iter().map(|classes| Self { classes }).collect()
+    pub(crate) fn all(target: &TableName, merged: &Table, waiters: Vec<Waiter<'a>>) -> Vec<Self> {
+        Self::of_classes(ShardClass::all(target, merged, waiters))
+    }
+
+    /// The cohorts are ordered by their first class.
+    pub(crate) fn of_classes(classes: impl IntoIterator<Item = ShardClass<'a>>) -> Vec<Self> {
+        grouped(classes, |class| (class.repeats, class.key())).into_iter().map(|classes| Self { classes }).collect()
     }
 
     pub(crate) fn first(&self) -> &Waiter<'a> {
@@ -69,6 +68,10 @@ impl<'a> Cohort<'a> {
 
     pub(crate) fn is_joining(&self) -> bool {
         self.first().before.is_none()
+    }
+
+    pub(crate) fn is_repetition(&self) -> bool {
+        self.classes[0].repeats.is_some()
     }
 
     pub(crate) fn waiters(&self) -> impl Iterator<Item = &Waiter<'a>> {
@@ -97,13 +100,42 @@ impl<'a> Cohort<'a> {
     }
 }
 
-impl ShardClass<'_> {
+impl<'a> ShardClass<'a> {
+    /// Returns the classes in the order of [`Cohort::all`].
+    pub(crate) fn all(target: &TableName, merged: &Table, mut waiters: Vec<Waiter<'a>>) -> Vec<Self> {
+        waiters.sort_by_key(|it| (it.before.is_some(), it.since));
+        let mut texts = BTreeMap::new();
+        let classes = grouped(waiters, |it| (it.before.map(|(id, _)| id), it.after.0, it.sql_mode, it.statements));
+        let classes = classes.into_iter().map(|waiters| {
+            let Waiter { statements, sql_mode, before, after, .. } = waiters[0];
+            let text = texts.entry((statements, sql_mode)).or_insert_with(|| Text::read(target, statements, sql_mode));
+            let ddl = before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
+            Self { ddl: ddl.unwrap_or_default(), waiters, repeats: None }
+        });
+        classes.collect()
+    }
+
+    /// Divides the class by the entry of the DDL log that each shard `repeats`.
+    pub(crate) fn split(self, repeats: impl Fn(&Shard) -> Option<usize>) -> Vec<Self> {
+        let class = |waiters: Vec<Waiter<'a>>| {
+            let (repeats, ddl) = (repeats(&waiters[0].ticket.shard), self.ddl.clone());
+            Self { ddl: if repeats.is_some() { ddl.without_switch() } else { ddl }, waiters, repeats }
+        };
+        grouped(self.waiters, |waiter| repeats(&waiter.ticket.shard)).into_iter().map(class).collect()
+    }
+
+    /// The DDL as the log keeps it. `None` for joining shards.
+    pub(crate) fn logged_ddl(&self) -> Option<LoggedDdl> {
+        LoggedDdl::new(&self.ddl, self.waiters[0].before?.1)
+    }
+
     /// Classes with equal keys form a cohort. `cut` lists the columns whose values the DDL may have truncated.
     fn key(&self) -> (&'static str, Vec<String>) {
         let (ddl, (_, after)) = (&self.ddl, self.waiters[0].after);
         let Some((_, before)) = self.waiters[0].before else {
             let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
-            return ("join", columns.chain(after.unique_keys().map(print::index)).collect());
+            let keys = after.unique_keys().map(print::index);
+            return ("join", columns.chain(keys).chain([Fingerprint::of_table(after).into_string()]).collect());
         };
         // `switch` describes, in a canonical spelling, the changes that all shards must make together.
         if ddl.is_switch() {

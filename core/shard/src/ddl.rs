@@ -34,6 +34,10 @@ pub(crate) struct AnalyzedDdl {
     pub(crate) danger: Option<String>,
     /// In the target, the DDL may remove rows of other shards.
     pub(crate) removes_rows: bool,
+    /// The switch converts, replaces or fills a column, or changes the primary key.
+    converts: bool,
+    /// The target has run the switch in these statements before, so they must not run as they are written.
+    pub(crate) has_run_in_part: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -54,6 +58,7 @@ impl AnalyzedDdl {
         let before = &renamed(before, &done);
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
+        ddl.converts = text.may_change_values;
         ddl.read_table(text, before, after, merged);
         for (old, new) in &ddl.renames {
             ddl.switch.insert(format!("{} becomes {}", ElementKey::column(old), ElementKey::column(new)));
@@ -91,6 +96,19 @@ impl AnalyzedDdl {
 
     pub(crate) fn is_switch(&self) -> bool {
         !self.switch.is_empty()
+    }
+
+    /// Whether the switch leaves all rows as they are, so that rows may still arrive with the definition before it.
+    pub(crate) fn keeps_values(&self) -> bool {
+        self.renames.is_empty() && !self.converts && !self.removes_rows && self.danger.is_none()
+    }
+
+    /// What remains of the DDL if the target has already run its switch: the changes of single columns and indexes.
+    pub(crate) fn without_switch(self) -> Self {
+        if !self.is_switch() {
+            return self;
+        }
+        Self { switch: BTreeSet::new(), is_opaque: false, reorders: false, has_run_in_part: true, ..self }
     }
 
     pub(crate) fn kind(&self) -> DdlKind {
@@ -155,6 +173,7 @@ impl AnalyzedDdl {
         if !joins(merged, old) && joins(merged, after) {
             return;
         }
+        self.converts |= !joins(old, after);
         if !joins(old, after) || old.differs_in_collation(after) {
             let name = after.as_column().map_or_else(|| after.to_string().to_lowercase(), column::type_name);
             self.switch.insert(format!("{element} becomes {name}"));
@@ -168,6 +187,7 @@ impl AnalyzedDdl {
         let may_change_width = looks_same && new.data_type == DataType::TinyInt;
         if column::has_hidden_details(new) || (!is_moved && (column::is_json(new) || may_change_width)) {
             self.add_opaque(text.plain(written));
+            self.converts = true;
         }
         // Making a TIMESTAMP NOT NULL may replace NULLs with the current time, even in strict mode.
         if old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. }) {
@@ -184,6 +204,7 @@ impl AnalyzedDdl {
     fn read_added(&mut self, element: &ElementKey, new: &Column, old: &Definition) {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
+        self.converts |= !old.is_absent() || filler.is_none();
         if !old.is_absent() {
             self.add_opaque(format!("{element} is replaced by {} with {value}", column::type_name(new)));
         }
@@ -212,7 +233,7 @@ impl ElementChange {
 }
 
 /// The PARTITION BY clause, without what servers add when they print it.
-fn partitions(table: &Table) -> Vec<String> {
+pub(crate) fn partitions(table: &Table) -> Vec<String> {
     let words = plain_words(&table.partitioning(), SqlMode::default()).into_iter();
     words.filter(|word| !["engine", "=", "innodb", "(", ")"].contains(&word.as_str())).collect()
 }

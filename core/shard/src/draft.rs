@@ -3,6 +3,7 @@
 //! A cohort either passes, which returns a new draft, or meets a [`CohortObstacle`], which changes nothing.
 
 mod joining;
+mod late;
 mod pass;
 mod pessimistic;
 mod statements;
@@ -78,7 +79,7 @@ pub(crate) enum WaitCause {
     Operator,
     /// New shards do not fit the target yet.
     TooNew,
-    /// New shards will never fit it.
+    /// New shards will never fit it, or have missed a DDL that they cannot repeat.
     TooOld,
 }
 
@@ -154,11 +155,7 @@ impl<'a> Draft<'a> {
     /// The shards that a cohort waits for.
     pub(crate) fn missing(&self, cohort: &Cohort<'_>, cause: &WaitCause, waiting: &BTreeSet<&Shard>) -> Vec<Shard> {
         match cause {
-            WaitCause::Switch => {
-                let arrived = cohort.shards();
-                let all = self.writers.keys().chain(&self.undefined).copied();
-                all.filter(|it| arrived.binary_search(it).is_err()).cloned().collect()
-            }
+            WaitCause::Switch => self.awaited_at_switch(cohort),
             WaitCause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
             WaitCause::Shards(shards) => shards.clone(),
             WaitCause::Operator | WaitCause::TooNew | WaitCause::TooOld => Vec::new(),

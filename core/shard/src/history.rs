@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use dm_model::SourceId;
 use serde::{Deserialize, Serialize};
 
+use crate::ddl_log::DdlLog;
 use crate::element::{Definition, ElementKey};
 use crate::operator::{DdlKind, Shard};
 use crate::rollout::Rollout;
@@ -32,6 +33,9 @@ pub struct History {
     /// that, an event filter has hidden its DROP COLUMN. Any other shard counts as never having had the column.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) enrolled: BTreeSet<Shard>,
+    /// The DDLs that shards have passed, and the shards that have joined too late for some of them.
+    #[serde(default, skip_serializing_if = "DdlLog::is_empty")]
+    pub(crate) ddl_log: DdlLog,
 }
 
 /// Identifies the DDL at which a shard waits. `number` is its sequence number.

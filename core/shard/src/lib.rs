@@ -7,6 +7,7 @@ mod alter;
 mod cohort;
 mod column;
 mod ddl;
+mod ddl_log;
 mod draft;
 mod element;
 mod error;

@@ -8,3 +8,9 @@ mod large;
 mod random;
 mod scripts;
 mod world;
+
+/// Whether to run the scenarios and seeds that take minutes, too.
+#[allow(clippy::disallowed_methods, reason = "the environment chooses the bounds")]
+fn has_large_bounds() -> bool {
+    std::env::var("DM_SHARD_BOUNDS").is_ok_and(|bounds| bounds == "large")
+}

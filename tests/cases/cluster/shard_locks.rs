@@ -1,4 +1,5 @@
 //! Shard-DDL locks that need an operator: conflicting and refused DDL, a shorter allow list, unknown definitions.
+//! Also shards that are created late, which need none.
 //!
 //! Source `s1` has the shard `s1.t`, and source `s2` has `s2.t`. They are merged into `m.t`.
 
@@ -243,6 +244,54 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5"]).await?;
     merge.at_source("INSERT INTO s3.t VALUES (6, 6, 6); ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = 6").await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5", "6"]).await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_creates_its_shards_after_another_has_altered_them_pessimistically() -> Result<()> {
+    Box::pin(late_shards_catch_up(PESSIMISTIC)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_creates_its_shards_after_another_has_altered_them_optimistically() -> Result<()> {
+    Box::pin(late_shards_catch_up("task-mode: all\nshard-mode: optimistic")).await
+}
+
+/// The late shard `s2.notes` repeats its DDLs. The first row of `s2.tags` would not fit, so that shard is copied.
+async fn late_shards_catch_up(settings: &str) -> Result<()> {
+    const CONSTRAINTS: &str = "SELECT constraint_type FROM information_schema.table_constraints \
+                               WHERE table_schema = 'm' AND table_name = 'notes' ORDER BY 1";
+    let merge = Merge::start(settings).await?;
+    // This DDL shows that `s2` has reported its shards. Until then the lock would decide nothing.
+    merge.at_source("ALTER TABLE s1.t CHANGE a z INT; ALTER TABLE s2.t CHANGE a z INT").await?;
+    merge.target_has("SELECT z FROM m.t ORDER BY id", &["1", "2"]).await?;
+    merge.synced().await?;
+    merge.ok("pause-task merge -s s2").await?;
+    merge.until("query-status merge -s s2", r#""Paused""#).await?;
+    for n in ["1", "2"] {
+        let script = "CREATE TABLE s#.notes (id INT PRIMARY KEY, t INT, old INT); INSERT INTO s#.notes VALUES (#1, #, 0); \
+            ALTER TABLE s#.notes ADD FOREIGN KEY (t) REFERENCES s#.t (id); INSERT INTO s#.notes VALUES (#2, #, 0); \
+            ALTER TABLE s#.notes DROP old; ALTER TABLE s#.notes ADD c INT DEFAULT 5; \
+            ALTER TABLE s#.notes ADD CHECK (id > 0); INSERT INTO s#.notes VALUES (#3, #, 6); \
+            CREATE TABLE s#.tags (id INT PRIMARY KEY, a INT); INSERT INTO s#.tags VALUES (#1, 7); \
+            ALTER TABLE s#.tags CHANGE a z INT; INSERT INTO s#.tags VALUES (#2, 8)";
+        merge.at_source(&script.replace('#', n)).await?;
+    }
+    merge.target_has("SELECT c FROM m.notes ORDER BY id", &["5", "5", "6"]).await?;
+    merge.target_has("SELECT z FROM m.tags ORDER BY id", &["7", "8"]).await?;
+
+    merge.ok("resume-task merge -s s2").await?;
+    merge.target_has("SELECT c FROM m.notes ORDER BY id", &["5", "5", "6", "5", "5", "6"]).await?;
+    merge.target_has("SELECT z FROM m.tags ORDER BY id", &["7", "8", "7", "8"]).await?;
+    merge.synced().await?;
+    merge.target_has("SELECT * FROM m.notes WHERE id = 21", &["21", "2", "5"]).await?;
+    merge.target_has(CONSTRAINTS, &["CHECK", "FOREIGN KEY", "PRIMARY KEY"]).await?;
+
+    // The next switch waits for the shard that was late.
+    merge.at_source("ALTER TABLE s1.notes CHANGE c d INT").await?;
+    merge.until("shard-ddl-lock", "1 of 2").await?;
+    merge.at_source("ALTER TABLE s2.notes CHANGE c d INT; UPDATE s2.notes SET d = 9").await?;
+    merge.target_has("SELECT d FROM m.notes ORDER BY id", &["5", "5", "6", "9", "9", "9"]).await?;
     merge.synced().await
 }
 

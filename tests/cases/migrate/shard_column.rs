@@ -67,12 +67,10 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         "ALTER TABLE users ADD code INT UNIQUE",
         "ALTER TABLE orders DROP FOREIGN KEY seller",
         "CREATE TABLE notes (id INT PRIMARY KEY, u INT); INSERT INTO notes VALUES (1, 2)",
+        "ALTER TABLE notes ADD CONSTRAINT author FOREIGN KEY (u) REFERENCES users (id)",
     ] {
         on(0..3, ddl).await?;
     }
-    // The lock knows a new shard only when its source has replicated the CREATE TABLE.
-    has("notes", "id", "m-1:s_1 1,m-2:s_1 1,m-2:s_2 1").await?;
-    on(0..3, "ALTER TABLE notes ADD CONSTRAINT author FOREIGN KEY (u) REFERENCES users (id)").await?;
     on(0..3, "DELETE FROM users WHERE id = 1; UPDATE users SET code = 7").await?;
     has("users", "id, code", "m-1:s_1 2 7,m-2:s_1 2 7,m-2:s_2 2 7").await?;
     has("notes", "id", "m-1:s_1 1,m-2:s_1 1,m-2:s_2 1").await?;

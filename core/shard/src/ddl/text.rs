@@ -36,6 +36,8 @@ pub(crate) struct Text {
     /// Clauses whose effect no table definition shows, in a canonical spelling.
     pub(super) opaque: BTreeSet<String>,
     pub(super) empties_partitions: bool,
+    /// An opaque part may change the values of existing rows.
+    pub(super) may_change_values: bool,
     /// Why the DDL is wrong for a merged table even if all shards run it.
     pub(super) danger: Option<&'static str>,
     statement_idx: usize,
@@ -58,6 +60,7 @@ impl Text {
         }
         if text.has_steps {
             text.add_opaque(&statements.join("; "));
+            text.may_change_values = true;
         }
         text
     }
@@ -83,6 +86,7 @@ impl Text {
             self.refuse(piece.text(), "it also changes another table");
         } else if !piece.is_modelled() {
             self.add_opaque(piece.text());
+            self.may_change_values = true;
         }
         match &piece.statement().body {
             Body::AlterTable(alter) => {
@@ -92,7 +96,10 @@ impl Text {
                 alter.clauses.iter().for_each(|clause| self.clause(piece, clause));
             }
             Body::CreateIndex { .. } | Body::DropIndex { .. } => {}
-            Body::TruncateTable => self.add_opaque(piece.text()),
+            Body::TruncateTable => {
+                self.add_opaque(piece.text());
+                self.may_change_values = true;
+            }
             Body::Database(_)
             | Body::CreateTable(_)
             | Body::DropTable { .. }

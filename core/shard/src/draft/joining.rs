@@ -11,6 +11,7 @@ use dm_model::TableName;
 use super::{CohortObstacle, DdlAuthority, Draft, WaitCause};
 use crate::cohort::Cohort;
 use crate::column;
+use crate::ddl_log::{Fingerprint, Lateness};
 use crate::element::{Definition, ElementKey, is_same_key};
 use crate::history::History;
 use crate::join::join;
@@ -52,10 +53,12 @@ impl<'a> Draft<'a> {
     }
 
     /// Records the missing columns of shards that replicate without having joined: a changed allow list has added
-    /// them, or their definition was unknown until now. They may add those columns later.
+    /// them, their definition was unknown until now, or they have created the target table. They may add those columns
+    /// later, and they may be late.
     pub(crate) fn enrol(mut self) -> Record {
         for (shard, (_, table)) in std::mem::take(&mut self.writers) {
             if self.record.history.enrolled.insert(shard.clone()) {
+                self.record.history.ddl_log.enter([shard], table);
                 let missing = self.record.table_def.columns.iter().filter(|it| table.column(&it.name).is_none());
                 for element in Vec::from_iter(missing.map(|it| ElementKey::column(&it.name))) {
                     self.open(&element).announce(shard, &Definition::Absent, None);
@@ -78,8 +81,9 @@ impl<'a> Draft<'a> {
                 || !self.current(element).is_absent()
                 || self.writers.values().all(|(_, other)| element.of(other).is_absent())
         });
-        if let Some(why) = self.mismatch(table, &differences, authority) {
-            return Err(self.reject_joiner(cohort, &differences, &why));
+        let lateness = self.record.history.ddl_log.lateness(table);
+        if let Some(why) = self.mismatch(table, &differences, lateness, authority) {
+            return Err(self.reject_joiner(cohort, &differences, lateness, &why));
         }
         let mut next = self.clone();
         for (element, definition) in &differences {
@@ -103,6 +107,7 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
+        next.record.history.ddl_log.enter(cohort.waiters().map(|waiter| &waiter.ticket.shard), table);
         next.generate(self.record.table_def.clone(), DdlKind::Expand, Some(&cohort.first().ticket.shard));
         Ok(next)
     }
@@ -124,12 +129,13 @@ impl<'a> Draft<'a> {
         differences.collect()
     }
 
-    /// Why the target cannot be expanded for `table`, if so. An unlock raises `authority`: `Operator` accepts doubtful
+    /// Why the target cannot take the rows of `table`, if so. An unlock raises `authority`: `Operator` accepts doubtful
     /// columns, and `ByHand` (the operator has altered the target) also conflicting ones.
     fn mismatch(
         &self,
         table: &Table,
         differences: &[(ElementKey, Definition)],
+        lateness: Lateness,
         authority: DdlAuthority,
     ) -> Option<String> {
         let merged = &self.record.table_def;
@@ -142,15 +148,28 @@ impl<'a> Draft<'a> {
         }
         let mut added =
             differences.iter().filter_map(|(_, own)| own.as_column()).filter(|it| merged.column(&it.name).is_none());
-        // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN.
-        if let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none()) {
-            let (added, lacked) = (ElementKey::column(&added.next()?.name), ElementKey::column(&lacked.name));
+        // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN, unless the log shows
+        // that there was none.
+        if lateness != Lateness::CanRepeat
+            && let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none())
+            && let Some(added) = added.next()
+        {
+            let (added, lacked) = (ElementKey::column(&added.name), ElementKey::column(&lacked.name));
             return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
+        }
+        if lateness == Lateness::CannotRepeat && authority == DdlAuthority::Lock && !self.is_in_use(table) {
+            return Some("the target has run a DDL since then that would have to change its rows".to_owned());
         }
         // ADD COLUMN cannot be generated if the definition omits details, such as the digits of FLOAT(7,2), or if the
         // other shards' rows would get no constant value (`filler`).
         let unknown = added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
         Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
+    }
+
+    /// Whether the target or a shard has this definition now. A new shard that has it need not have missed anything.
+    fn is_in_use(&self, table: &Table) -> bool {
+        let (own, distinct) = (Fingerprint::of_table(table), BTreeMap::from_iter(self.writers.values().copied()));
+        distinct.into_values().chain([&self.record.table_def]).any(|other| Fingerprint::of_table(other) == own)
     }
 
     /// A shard whose definition the others have already replaced is `TooOld`, and needs a new copy. Any other is
@@ -159,13 +178,14 @@ impl<'a> Draft<'a> {
         &self,
         cohort: &Cohort<'_>,
         differences: &[(ElementKey, Definition)],
+        lateness: Lateness,
         why: &str,
     ) -> CohortObstacle {
         let is_retired = |(element, own): &(ElementKey, Definition)| {
             self.record.history.retired.iter().any(|(it, old)| it == element && old.is_same(own))
         };
         let shards = some_of(&cohort.shards());
-        if differences.iter().any(is_retired) {
+        if lateness != Lateness::NotLate || differences.iter().any(is_retired) {
             let reason = format!("{shards} has a definition that the other shards no longer have: {why}.");
             return CohortObstacle { reason, cause: WaitCause::TooOld };
         }

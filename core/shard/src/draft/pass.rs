@@ -39,6 +39,7 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
+        next.log_ddl(cohort);
         // Give each changed element of the target (`record.table_def`) the definition that all shards need.
         let from = next.record.table_def.clone();
         for &(change, after) in &changed {
@@ -108,16 +109,19 @@ impl<'a> Draft<'a> {
         Err(CohortObstacle { reason, cause: WaitCause::Shards(filled) })
     }
 
-    /// Blocks a DDL that needs an operator, and a switch that some shard has not reached. `writers` are the shards with
-    /// a known definition, and `undefined` the others.
+    /// Blocks a DDL that needs an operator, and a switch that some shard has not reached.
     fn check_arrival(&self, cohort: &Cohort<'_>, authority: DdlAuthority) -> Result<(), CohortObstacle> {
         if authority == DdlAuthority::Lock
             && let Some(danger) = cohort.classes.iter().find_map(|class| class.ddl.danger.as_ref())
         {
             return Err(CohortObstacle::for_operator(danger));
         }
-        let (n_arrived, n_shards) = (cohort.waiters().count(), self.writers.len() + self.undefined.len());
-        if cohort.ddl().is_switch() && n_arrived < n_shards && authority < DdlAuthority::ByHand {
+        if !cohort.ddl().is_switch() || authority == DdlAuthority::ByHand {
+            return Ok(());
+        }
+        let n_arrived = cohort.waiters().count();
+        let n_shards = n_arrived + self.awaited_at_switch(cohort).len();
+        if n_arrived < n_shards {
             let what = shortened(&Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "));
             let reason = format!(
                 "The DDL waits until all shards have come to the same change ({what}); {n_arrived} of {n_shards} have."

@@ -2,7 +2,7 @@
 //! already applied this one. Requiring the same DDL would deadlock if one shard runs `ADD a INT` and then `ADD b INT`,
 //! and another runs them in the opposite order.
 //!
-//! A switch is exempt from this rule.
+//! A switch is exempt from this rule, and so is a DDL that a late shard repeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ impl<'a> Draft<'a> {
     /// switch is exempt, and so is a change that other shards have passed ahead of one of the cohort's shards.
     pub(crate) fn check_turn(&self, cohort: &Cohort<'_>, waiting: &BTreeSet<&Shard>) -> Result<(), CohortObstacle> {
         let summary = cohort.summary();
-        if cohort.ddl().is_switch() || cohort.waiters().any(|it| self.release_for(&summary, &it.ticket.shard).is_some())
-        {
+        let is_released = cohort.waiters().any(|it| self.release_for(&summary, &it.ticket.shard).is_some());
+        if cohort.ddl().is_switch() || cohort.is_repetition() || is_released {
             return Ok(());
         }
         let Some(shard) = self.on_their_way(cohort, waiting).next() else { return Ok(()) };

@@ -41,7 +41,8 @@ impl<'a> Draft<'a> {
         };
         let own = |waiter: &Waiter<'_>| (self.in_merged_names(waiter, &from), waiter.sql_mode);
         let mut tried = BTreeSet::new();
-        let mut waiters = cohort.classes.iter().map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
+        let classes = cohort.classes.iter().filter(|class| !class.ddl.has_run_in_part);
+        let mut waiters = classes.map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
         let original = waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
         if is_optional && original.as_ref().is_none_or(|(_, reached)| !has_order_of(reached, first.after.1)) {
             return Ok(());

@@ -82,6 +82,7 @@ impl Group {
         });
         history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
         history.enrolled.retain(|it| self.entry(it).is_some());
+        history.ddl_log.trim(|shard| self.entry(shard).is_some());
         // Gone sources miss this change. They stay `left_behind` until they return and their shards stop for a new
         // copy.
         history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));
@@ -149,8 +150,10 @@ impl Group {
     /// (`draft.run`). If nothing can pass or run, returns why each cohort waits.
     fn next(&self, task: &TaskSettings) -> GroupDecision {
         let Some(mut draft) = self.draft(task) else { return GroupDecision::Wait(Vec::new(), None) };
-        let cohorts = Cohort::all(&self.target, &draft.record.table_def, self.waiters(task));
-        let waiting: BTreeSet<&Shard> = cohorts.iter().flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
+        let cohorts = draft.cohorts(self.waiters(task));
+        // A shard that repeats an old DDL is still on its way to the one at which the others wait.
+        let at_new_ddl = cohorts.iter().filter(|cohort| !cohort.is_repetition());
+        let waiting: BTreeSet<&Shard> = at_new_ddl.flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
         let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
         let (mut passed, mut blocked) = (Vec::new(), Vec::new());
         // A pending contraction runs by itself and before the next DDL, which may add the same column again.

@@ -38,7 +38,7 @@ impl Group {
             return Ok(self.running.insert(running).execution.statements.iter().map(|sql| runs(sql)).collect());
         }
         let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
-        let cohorts = Cohort::all(&self.target, &draft.record.table_def, self.waiters(task));
+        let cohorts = draft.cohorts(self.waiters(task));
         let is_chosen = |it: &&Cohort<'_>| member.map_or(!it.is_joining(), |member| it.shards().contains(member));
         let chosen = cohorts.iter().find(is_chosen).or(cohorts.first());
         if let Some(cohort) = chosen.filter(|_| member.is_none() && loss == DataLoss::Refused)
@@ -49,7 +49,7 @@ impl Group {
         }
         let mut orders = self.orders.clone();
         let effects = match chosen {
-            Some(cohort) => self.plan_ddl(&draft, cohort, &mut orders),
+            Some(cohort) => plan_ddl(&draft, cohort, &mut orders),
             None => plan_contract(&draft, &mut orders),
         };
         // The shards merely differ, and there is nothing to run.
@@ -88,7 +88,7 @@ impl Group {
             Some(mut draft) => {
                 waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
                 draft.contract(&BTreeSet::new());
-                for cohort in Cohort::all(&self.target, &draft.record.table_def, waiters.clone()) {
+                for cohort in draft.cohorts(waiters.clone()) {
                     draft = draft.pass(&cohort, DdlAuthority::ByHand).unwrap_or(draft);
                     if task.mode == Mode::Pessimistic {
                         draft.release(&cohort);
@@ -154,41 +154,40 @@ impl Group {
         }));
         Some((running, sentences))
     }
+}
 
-    /// Marks shards `NeedsCopy` until the cohort can pass.
-    fn plan_ddl<'a>(&self, draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
-        orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
-        // If the target already has an added column from shards that get stopped, it is dropped first, so that the ADD
-        // fills it with the right values.
-        let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
-        orders.contract.extend(added.map(|it| it.element.clone()));
-        loop {
-            let (draft, mut sentences) = after_orders(draft, orders);
-            let waiters =
-                cohort.waiters().filter(|it| !orders.require_copy.contains(&it.ticket.shard)).copied().collect();
-            let Some(cohort) = Cohort::all(&self.target, &draft.record.table_def, waiters).pop() else {
+/// Marks shards `NeedsCopy` until the cohort can pass.
+fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
+    orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
+    // If the target already has an added column from shards that get stopped, it is dropped first, so that the ADD
+    // fills it with the right values.
+    let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
+    orders.contract.extend(added.map(|it| it.element.clone()));
+    loop {
+        let (draft, mut sentences) = after_orders(draft, orders);
+        let waiters = cohort.waiters().filter(|it| !orders.require_copy.contains(&it.ticket.shard)).copied().collect();
+        let Some(cohort) = draft.cohorts(waiters).pop() else {
+            return sentences;
+        };
+        let obstacle = match draft.pass(&cohort, DdlAuthority::Operator) {
+            Err(obstacle) => obstacle,
+            Ok(next) => {
+                let warning = draft.pass(&cohort, DdlAuthority::Lock).err();
+                sentences.extend(warning.map(|it| format!("You overrule this: {}", it.reason)));
+                sentences.extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
+                sentences.push(goes_on(&cohort.shards()));
                 return sentences;
-            };
-            let obstacle = match draft.pass(&cohort, DdlAuthority::Operator) {
-                Err(obstacle) => obstacle,
-                Ok(next) => {
-                    let warning = draft.pass(&cohort, DdlAuthority::Lock).err();
-                    sentences.extend(warning.map(|it| format!("You overrule this: {}", it.reason)));
-                    sentences.extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
-                    sentences.push(goes_on(&cohort.shards()));
-                    return sentences;
-                }
-            };
-            let n_before = orders.require_copy.len();
-            orders.require_copy.extend(match obstacle.cause {
-                // A new shard that does not fit the target is stopped itself. Otherwise the shards that it waits for
-                // are.
-                WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
-                cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
-            });
-            if orders.require_copy.len() == n_before {
-                return vec![obstacle.reason];
             }
+        };
+        let n_before = orders.require_copy.len();
+        orders.require_copy.extend(match obstacle.cause {
+            // A new shard that does not fit the target is stopped itself. Otherwise the shards that it waits for
+            // are.
+            WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
+            cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
+        });
+        if orders.require_copy.len() == n_before {
+            return vec![obstacle.reason];
         }
     }
 }

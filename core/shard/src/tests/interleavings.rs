@@ -1,6 +1,7 @@
 //! The scenarios that are explored exhaustively. `DM_SHARD_BOUNDS=large` adds those that take minutes.
 
 use super::explore::{Operator, explore};
+use super::has_large_bounds;
 use super::world::{Phase, World, table};
 use crate::{Locks, Mode};
 
@@ -13,6 +14,7 @@ const UNIQUE: &str = "ADD UNIQUE u (x)";
 const RENAME: &str = "RENAME COLUMN x TO z";
 const SWAP: &str = "CHANGE x y INT, CHANGE y x INT";
 const CHECK: &str = "ADD CHECK (id > 0)";
+const FOREIGN_KEY: &str = "ADD FOREIGN KEY (x) REFERENCES d.parent (id)";
 const NEW_DEFAULT: &str = "ALTER c SET DEFAULT 2";
 const CONVERT: &str = "MODIFY c VARCHAR(9)";
 
@@ -25,6 +27,16 @@ fn optimistic() {
 fn pessimistic() {
     all_scenarios(Mode::Pessimistic);
     same(&mut Counts::new(Mode::Pessimistic), "a1 b1", &[ADD, "DROP c", ADD]);
+}
+
+#[test]
+fn optimistic_with_a_late_shard() {
+    late_scenarios(Mode::Optimistic);
+}
+
+#[test]
+fn pessimistic_with_a_late_shard() {
+    late_scenarios(Mode::Pessimistic);
 }
 
 #[test]
@@ -41,7 +53,6 @@ fn a_shard_that_is_a_whole_life_of_a_column_behind_needs_an_operator() {
     Counts::new(Mode::Optimistic).check(&[("a1", todo), ("a2", todo)], Operator::Never, |_, _| {});
 }
 
-#[allow(clippy::disallowed_methods, reason = "the environment chooses the bounds")]
 fn all_scenarios(mode: Mode) {
     let counts = &mut Counts::new(mode);
     let histories: [&[&str]; 4] =
@@ -57,12 +68,41 @@ fn all_scenarios(mode: Mode) {
         counts.check(&[("a1", one), ("b1", other)], Operator::Executes, |_, _| {});
     }
     counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[])], Operator::Executes, |_, _| {});
-    if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") {
+    if has_large_bounds() {
         same(counts, "a1 a2 b1", &[ADD, RENAME]);
         same(counts, "a1 a2 a3", &[DROP, ADD_AGAIN, RENAME, "ADD UNIQUE u (z)"]);
         same(counts, "a1 b1 c1", &[SWAP, CHECK, RENAME, DROP]);
         counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[DROP, ADD_AGAIN])], Operator::Executes, |_, _| {});
     }
+}
+
+/// The shards of source `b` are created at any moment, and then get all the DDLs that `a1` gets.
+fn late_scenarios(mode: Mode) {
+    let counts = &mut Counts::new(mode);
+    let histories: [&[&str]; 3] = [&[FOREIGN_KEY, CHECK], &[SWAP, CHECK], &[DROP, ADD_AGAIN]];
+    histories.iter().for_each(|todo| late(counts, "b1", todo));
+    if has_large_bounds() {
+        late(counts, "b1", &[DROP, ADD, CHECK]);
+        late(counts, "b1", &[CHECK, RENAME, ADD]);
+        late(counts, "b1", &[ADD, NEW_DEFAULT]);
+        late(counts, "b1", &[WIDEN, "MODIFY x BIGINT NOT NULL", UNIQUE]);
+        late(counts, "b1 b2", &[FOREIGN_KEY]);
+    }
+}
+
+fn late(counts: &mut Counts, late_shards: &str, todo: &[&str]) {
+    let created = [&["CREATE TABLE"][..], todo].concat();
+    let shards = Vec::from_iter(late_shards.split(' ').map(|name| (name, &created[..])).chain([("a1", todo)]));
+    counts.check(&shards, Operator::Never, |world, locks| {
+        // Other DDLs may run again, after the target was expanded for the rows of a late shard.
+        for switch in [FOREIGN_KEY, CHECK, RENAME, SWAP].iter().filter(|switch| todo.contains(switch)) {
+            assert_eq!(world.log.iter().filter(|sql| sql.ends_with(switch)).count(), 1, "{:?}", world.log);
+        }
+        for shard in world.shards.values() {
+            assert_eq!((shard.phase, &shard.table), (Phase::Active, &world.target), "{:?}", world.log);
+        }
+        assert_eq!(locks.list(), []);
+    });
 }
 
 fn same(counts: &mut Counts, shards: &str, todo: &[&str]) {

@@ -1,12 +1,16 @@
-//! Three shards make the same long, random history of DDLs, each at its own speed. No operator helps.
+//! Shards make the same long, random history of DDLs, each at its own speed. No operator helps.
+
+use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
 use fastrand::Rng;
 
+use super::has_large_bounds;
 use super::world::{Phase, World, deliver, source, statements, table, target};
 use crate::Mode;
 use crate::alter::follow;
 
+const TABLE: &str = "(id INT PRIMARY KEY, x INT, y INT, z INT)";
 const SHARDS: [&str; 3] = ["a1", "a2", "b1"];
 
 fn pick<'a>(rng: &mut Rng, all: &[&'a str]) -> &'a str {
@@ -39,27 +43,67 @@ fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the environment chooses the bounds")]
 fn every_history_ends_with_equal_tables_and_no_lock() {
-    let n_seeds = if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") { 200 } else { 15 };
-    let failed: Vec<u64> = (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| play(seed)).is_err()).collect();
+    for_all_seeds(|seed| {
+        let mut rng = Rng::with_seed(seed);
+        let history = history(&mut rng, &mut table(TABLE));
+        play(&mut rng, mode(seed, 5), &history, &[]);
+    });
+}
+
+#[test]
+fn shards_that_are_created_late_catch_up() {
+    for_all_seeds(|seed| {
+        let mut rng = Rng::with_seed(seed);
+        let mut history = history(&mut rng, &mut table(TABLE));
+        history.truncate(rng.usize(2..=10));
+        for n in 0..2 {
+            history.insert(rng.usize(..=history.len()), format!("ADD CHECK (id > {n})"));
+        }
+        let log = play(&mut rng, mode(seed, 2), &history, &["b2", "c1"]);
+        assert_eq!(log.iter().filter(|sql| sql.contains("ADD CHECK")).count(), 2, "{history:?} ran as {log:?}");
+    });
+}
+
+fn for_all_seeds(test: fn(u64)) {
+    let n_seeds = if has_large_bounds() { 200 } else { 15 };
+    let failed: Vec<u64> = (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| test(seed)).is_err()).collect();
     assert!(failed.is_empty(), "seeds {failed:?}");
 }
 
-fn play(seed: u64) {
-    let (mut rng, mut last) = (Rng::with_seed(seed), table("(id INT PRIMARY KEY, x INT, y INT, z INT)"));
-    let mut world = World::new(last.clone());
-    let history = history(&mut rng, &mut last);
-    for name in SHARDS {
-        world.add(name, world.target.clone(), Phase::Active);
-        world.shard(name).todo.extend(history.clone());
+fn mode(seed: u64, pessimistic_every: u64) -> Mode {
+    if seed.is_multiple_of(pessimistic_every) { Mode::Pessimistic } else { Mode::Optimistic }
+}
+
+/// Returns what the target has run. Each of the `late` shards is created after `a1` has passed a random number of DDLs,
+/// with any of the definitions that `a1` has had until then.
+fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<String> {
+    let mut versions = vec![table(TABLE)];
+    for (at, clauses) in history.iter().enumerate() {
+        versions.push(follow(&target(), &versions[at], &statements(clauses), 0).unwrap());
     }
-    let mut locks = world.leader(if seed.is_multiple_of(5) { Mode::Pessimistic } else { Mode::Optimistic });
+    let mut world = World::new(table(TABLE));
+    for name in SHARDS {
+        world.add(name, table(TABLE), Phase::Active);
+        world.shard(name).todo.extend(history.iter().cloned());
+    }
+    let mut created_after = BTreeMap::new();
+    for &name in late {
+        let n_passed = rng.usize(..=history.len());
+        let version = rng.usize(..=n_passed);
+        world.add(name, versions[version].clone(), Phase::Absent);
+        world.shard(name).todo.extend(["CREATE TABLE".to_owned()].iter().chain(&history[version..]).cloned());
+        created_after.insert(name, n_passed);
+    }
+    let (mut locks, names) = (world.leader(mode), [&SHARDS[..], late].concat());
     for _ in 0..400 {
-        let name = pick(&mut rng, &SHARDS);
+        let name = pick(rng, &names);
         for _ in 0..rng.usize(..12) {
             let before = world.clone();
-            world.advance(name);
+            if created_after.get(name).is_none_or(|n_passed| n_passed + world.shards["a1"].todo.len() <= history.len())
+            {
+                world.advance(name);
+            }
             deliver(&mut locks, &source(name), world.report(&source(name)));
             let answer = locks.answer(&source(name));
             answer.verdicts.iter().for_each(|(name, verdict)| world.obey(&name.table, verdict));
@@ -69,9 +113,12 @@ fn play(seed: u64) {
                 break;
             }
         }
-        if world.shards.values().all(|it| it.todo.is_empty()) && locks.list().is_empty() {
-            return assert_eq!(world.target.clauses_to(&last), Ok(Vec::new()), "{history:?} ran as {:?}", world.log);
+        if world.shards.values().all(|it| it.todo.is_empty() && it.phase == Phase::Active) && locks.list().is_empty() {
+            let missing = world.target.clauses_to(&versions[history.len()]);
+            assert_eq!(missing, Ok(Vec::new()), "{history:?} ran as {:?}", world.log);
+            return world.log;
         }
     }
-    panic!("{history:?} does not end: {:?}", locks.list());
+    let shards = Vec::from_iter(world.shards.iter().map(|(name, shard)| (name, shard.phase, shard.todo.len())));
+    panic!("{history:?} does not end: {shards:?} {:?} after {:?}", locks.list(), world.log);
 }

@@ -18,7 +18,7 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(pessimistic, optimistic, traps, members, unlock);
+scripts!(pessimistic, optimistic, traps, members, late, unlock);
 
 const DROP_TABLE: &str = "DROP TABLE";
 

@@ -48,6 +48,8 @@ pub(super) enum Phase {
     Active,
     Waiting,
     NeedsCopy,
+    /// The lock has not let it join. Its worker asks again when the source has changed the definition, and then copies it.
+    Rejected,
 }
 
 pub(super) fn table(definition: &str) -> Table {
@@ -70,7 +72,7 @@ pub(super) fn deliver(locks: &mut Locks, source: &SourceId, report: ShardReport)
 
 /// What another master has after it has read a snapshot.
 pub(super) fn reloaded(locks: &Locks) -> Locks {
-    let other = rmp_serde::from_slice(&rmp_serde::to_vec(locks).unwrap()).unwrap();
+    let other = rmp_serde::from_slice(&rmp_serde::to_vec_named(locks).unwrap()).unwrap();
     assert!(other == *locks);
     other
 }
@@ -101,6 +103,9 @@ impl World {
 
     /// The shard comes to its next DDL, if it can.
     pub(super) fn advance(&mut self, name: &str) {
+        if self.shard(name).phase == Phase::Rejected {
+            return self.advance_in_source(name);
+        }
         let shard = self.shard(name);
         let (Phase::Absent | Phase::Active, Some(next)) = (shard.phase, shard.todo.front()) else { return };
         shard.number += 1;
@@ -111,6 +116,17 @@ impl World {
         };
         if shard.phase != Phase::Waiting {
             shard.todo.pop_front();
+        }
+    }
+
+    fn advance_in_source(&mut self, name: &str) {
+        let sql_mode = self.sql_mode;
+        let shard = self.shard(name);
+        let Some(clauses) = shard.todo.pop_front() else { return };
+        let rejected = shard.table.clone();
+        alter(&mut shard.table, Vec::new(), &statements(&clauses), sql_mode);
+        if shard.table != rejected {
+            (shard.phase, shard.number) = (Phase::Joining, shard.number + 1);
         }
     }
 
@@ -139,7 +155,7 @@ impl World {
                 Phase::Joining => (None, waiting(Vec::new(), own)),
                 Phase::Undefined => (None, MemberState::Active),
                 Phase::Active => (Some(own), MemberState::Active),
-                Phase::NeedsCopy => ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy),
+                Phase::NeedsCopy | Phase::Rejected => ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy),
                 Phase::Waiting => {
                     let (statements, mut after) = (statements(&shard.todo[0]), shard.table.clone());
                     alter(&mut after, Vec::new(), &statements, self.sql_mode);
@@ -163,7 +179,8 @@ impl World {
                 let clauses = shard.todo.pop_front().unwrap();
                 self.alter_shard(name, &clauses);
             }
-            (Verdict::NeedsCopy { .. }, Phase::Joining | Phase::Undefined | Phase::Active | Phase::Waiting) => {
+            (Verdict::NeedsCopy { .. }, Phase::Joining) => shard.phase = Phase::Rejected,
+            (Verdict::NeedsCopy { .. }, Phase::Undefined | Phase::Active | Phase::Waiting) => {
                 shard.phase = Phase::NeedsCopy
             }
             _ => {}

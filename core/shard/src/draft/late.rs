@@ -1,0 +1,50 @@
+//! Lets late shards repeat the DDLs that the merged table had before they joined. The module `ddl_log` has the reasoning.
+
+use super::Draft;
+use crate::cohort::{Cohort, ShardClass, Waiter};
+use crate::ddl_log::LoggedDdl;
+use crate::operator::Shard;
+
+impl<'a> Draft<'a> {
+    /// As [`Cohort::all`], but shards that repeat a DDL have cohorts of their own.
+    pub(crate) fn cohorts(&self, waiters: Vec<Waiter<'a>>) -> Vec<Cohort<'a>> {
+        let classes = ShardClass::all(self.target, &self.record.table_def, waiters);
+        Cohort::of_classes(classes.into_iter().flat_map(|class| self.split_off_repetitions(class)))
+    }
+
+    /// The shards that have yet to come to the cohort's switch.
+    pub(super) fn awaited_at_switch(&self, cohort: &Cohort<'_>) -> Vec<Shard> {
+        let (log, ddl, arrived) = (&self.record.history.ddl_log, cohort.classes[0].logged_ddl(), cohort.shards());
+        let has_skipped = |shard: &Shard| ddl.as_ref().is_some_and(|ddl| log.has_skipped(shard, ddl));
+        let all = self.writers.keys().chain(&self.undefined).copied();
+        all.filter(|shard| arrived.binary_search(shard).is_err() && !has_skipped(shard)).cloned().collect()
+    }
+
+    /// Records in the log that the cohort has passed its DDL.
+    pub(super) fn log_ddl(&mut self, cohort: &Cohort<'_>) {
+        let (log, class) = (&mut self.record.history.ddl_log, &cohort.classes[0]);
+        if let Some(entry_idx) = class.repeats {
+            cohort.waiters().for_each(|waiter| log.repeat(&waiter.ticket.shard, entry_idx));
+        } else if let Some(ddl) = class.logged_ddl() {
+            log.append(&cohort.shards(), ddl);
+        }
+    }
+
+    fn split_off_repetitions(&self, class: ShardClass<'a>) -> Vec<ShardClass<'a>> {
+        let log = &self.record.history.ddl_log;
+        let has_late_shard = class.waiters.iter().any(|waiter| log.is_late(&waiter.ticket.shard));
+        match has_late_shard.then(|| class.logged_ddl()).flatten() {
+            Some(ddl) if !ddl.is_switch() || self.may_skip(&ddl) => class.split(|shard| log.repeated_by(shard, &ddl)),
+            Some(_) | None => vec![class],
+        }
+    }
+
+    /// Whether late shards may skip this switch. Should it be a new DDL after all, another shard has to come to it and
+    /// run it. It is certainly new if it adds a column that the target lacks.
+    fn may_skip(&self, switch: &LoggedDdl) -> bool {
+        let log = &self.record.history.ddl_log;
+        let would_run_it = |shard: &Shard| log.repeated_by(shard, switch).is_none() && !log.has_skipped(shard, switch);
+        self.writers.keys().copied().any(would_run_it)
+            && switch.added_columns().all(|column| !self.current(column).is_absent())
+    }
+}
