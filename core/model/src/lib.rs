@@ -14,6 +14,7 @@ pub mod id;
 pub mod location;
 pub mod name;
 pub mod position;
+pub mod privilege;
 mod product;
 mod progress_table;
 pub mod server;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{Provider, ServerRun};
-use crate::{Flavor, Product};
+use crate::{Flavor, Product, privilege::Platform};
 
 /// A snapshot of a server's version and global variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,6 +149,11 @@ impl ServerFacts {
             Flavor::MySql => Product::MySql,
             Flavor::MariaDb => Product::MariaDb,
         }
+    }
+
+    /// What determines the privileges that the server knows.
+    pub fn platform(&self) -> Platform {
+        Platform { product: self.product(), version: self.version_number, provider: self.provider }
     }
 
     /// The version as comments for some versions have it: `80036`, `101118`.
