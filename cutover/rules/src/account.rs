@@ -9,15 +9,16 @@ mod tests;
 use std::collections::BTreeSet;
 
 use dm_ddl::ParseContext;
-use dm_model::{Product, TableName, name::quote_identifier};
+use dm_model::{
+    Product, TableName,
+    name::quote_identifier,
+    privilege::line::{Grant, Level, Line},
+};
 
 pub use self::scripts::Scripts;
-use self::{
-    access::{Level, Line},
-    login::Login,
-};
+use self::{access::portable, login::Login};
 use crate::{
-    grant::Grant,
+    grant::{is_broad, narrow},
     routes::{Routed, Routes},
 };
 
@@ -90,11 +91,10 @@ impl Account {
     /// `all`: the accounts of its server, among them its roles.
     pub fn reach(&self, all: &[Self], routes: &Routes) -> Reach {
         let mut reach = Reach::None;
-        for sql in self.with_roles(all).into_iter().flat_map(|it| &it.grants) {
-            let line = Line::parse(sql);
-            let narrowed = narrowed_grants("x", &Vec::from_iter(line.to_sql("x")), routes);
+        for grant in self.with_roles(all).into_iter().flat_map(|it| &it.grants).filter_map(|sql| portable(sql)) {
+            let narrowed = narrowed_grants("x", &Vec::from_iter(access::to_sql(&grant, "x")), routes);
             if narrowed.iter().any(|it| route(it, routes).is_ok()) {
-                if !matches!(line, Line::Privileges { level: Level::Global, .. }) {
+                if grant.level != Level::Global {
                     return Reach::Granted;
                 }
                 reach = Reach::Global;
@@ -121,16 +121,17 @@ impl Account {
         let needed = self.narrowed_with_roles(all, routes);
         let needed = needed.iter().filter_map(|it| route(it, routes).ok());
         let needed = needed.filter(|it| it.references.is_disjoint(&destination.refused));
-        let needed: Vec<Line> = needed.map(|it| Line::parse(&it.sql)).collect();
+        let needed: Vec<Grant> = needed.filter_map(|it| portable(&it.sql)).collect();
         // An application that had no need for SET ROLE in the source will not run it in the target.
         let uses_roles = other.has_default_role() || !self.has_default_role();
         let holders = other.with_roles(if uses_roles { in_target } else { &[] });
-        let mut held: Vec<Line> = holders.iter().flat_map(|it| &it.grants).map(|it| Line::parse(it)).collect();
-        held.retain(|it| !(destination.has_partial_revokes && it.has_pattern()));
-        let missing =
-            |held: &[Line]| Some(Vec::from_iter(access::missing(&needed, held)).join("; ")).filter(|it| !it.is_empty());
+        let mut held: Vec<Grant> = holders.iter().flat_map(|it| &it.grants).filter_map(|sql| portable(sql)).collect();
+        held.retain(|it| !(destination.has_partial_revokes && access::has_pattern(it)));
+        let missing = |held: &[Grant]| {
+            Some(Vec::from_iter(access::missing(&needed, held)).join("; ")).filter(|it| !it.is_empty())
+        };
         missing(&held).map(Fault::LacksPrivileges).or_else(|| {
-            held.iter_mut().for_each(Line::remove_columns);
+            held.iter_mut().for_each(|grant| grant.privileges.retain(|privilege| privilege.column.is_none()));
             missing(&held).filter(|_| destination.product == Product::TiDb).map(Fault::OnlyOnColumns)
         })
     }
@@ -164,8 +165,7 @@ impl Account {
     }
 
     fn roles(&self) -> Vec<String> {
-        let roles = |sql: &String| if let Line::Roles(names) = Line::parse(sql) { names } else { Vec::new() };
-        self.grants.iter().flat_map(roles).collect()
+        self.grants.iter().flat_map(|sql| Line::parse(sql).into_roles()).collect()
     }
 
     /// The account, its roles among `all`, and theirs.
@@ -211,13 +211,17 @@ impl Destination {
 
 /// A global or wildcard grant stays in the list, so that the script shows it as skipped.
 fn narrowed_grants(name: &str, grants: &[String], routes: &Routes) -> Vec<String> {
-    let all: Vec<Grant<'_>> = grants.iter().filter_map(|sql| Grant::parse(sql)).collect();
+    let granted = |sql: &String| match Line::parse(sql) {
+        Line::Privileges(grant) => Some(grant).filter(|grant| !grant.is_revoked),
+        Line::Roles(_) | Line::DefaultRole | Line::Other => None,
+    };
+    let all: Vec<Grant> = grants.iter().filter_map(granted).collect();
     let mut statements = Vec::new();
     for sql in grants.iter().filter(|sql| !sql.starts_with("GRANT USAGE ON *.* ")) {
-        let grant = Grant::parse(sql);
+        let grant = granted(sql);
         let narrowed: Vec<String> =
-            routes.databases.keys().filter_map(|it| grant.as_ref()?.narrow(it, name, &all)).collect();
-        if narrowed.is_empty() || grant.is_some_and(|it| it.is_broad()) {
+            routes.databases.keys().filter_map(|it| narrow(grant.as_ref()?, it, name, &all)).collect();
+        if narrowed.is_empty() || grant.is_some_and(|it| is_broad(&it)) {
             statements.push(sql.clone());
         }
         statements.extend(narrowed);
@@ -242,7 +246,7 @@ fn route(sql: &str, routes: &Routes) -> Result<Routed, &'static str> {
 
 /// SHOW GRANTS prints the name of a routine in lower case.
 fn with_routine_case(sql: &str, routes: &Routes) -> String {
-    let Line::Privileges { level: Level::Object { kind, name }, .. } = Line::parse(sql) else { return sql.to_owned() };
+    let Some(Grant { level: Level::Object { kind, name }, .. }) = portable(sql) else { return sql.to_owned() };
     let is_meant = |it: &&TableName| it.schema == name.schema && it.table.to_lowercase() == name.table;
     match routes.objects.keys().find(is_meant).filter(|_| !kind.is_empty()) {
         Some(routine) => sql.replacen(&format!(" {kind} {name} "), &format!(" {kind} {routine} "), 1),

@@ -7,7 +7,7 @@ use dm_model::TableName;
 
 use super::{
     Account, Destination,
-    access::Line,
+    access::{portable, to_sql},
     login::{Login, NATIVE},
     narrowed_grants, route,
 };
@@ -103,8 +103,9 @@ impl Account {
     pub(super) fn narrowed_with_roles(&self, all: &[Self], routes: &Routes) -> Vec<String> {
         let name = self.name();
         let narrowed = |holder: &Self| {
-            let portable: Vec<String> = holder.grants.iter().filter_map(|it| Line::parse(it).to_sql(&name)).collect();
-            narrowed_grants(&name, &portable, routes)
+            let statements: Vec<String> =
+                holder.grants.iter().filter_map(|sql| to_sql(&portable(sql)?, &name)).collect();
+            narrowed_grants(&name, &statements, routes)
         };
         self.with_roles(all).into_iter().flat_map(narrowed).collect()
     }
