@@ -81,11 +81,11 @@ mod census;
 mod grant_tables;
 mod impose;
 mod kill;
-mod privileges;
 mod problem;
 mod query;
 mod restriction;
 mod survey;
+mod user;
 mod watch;
 
 pub use self::{

@@ -32,6 +32,7 @@ async fn tell_all(source: Server, target: Server) -> Result<()> {
         tables::what_a_table_has_lost_is_repaired,
         tables::settings_are_aligned,
         tables::loaded_tables_are_analysed,
+        objects::a_printed_grant_does_not_hide_the_grant_on_a_pattern,
         objects::the_printed_grants_are_enough_to_create_everything,
         objects::what_the_target_has_already_is_examined,
         objects::ddl_after_the_review_is_noticed,

@@ -2,7 +2,7 @@
 
 pub mod capabilities;
 pub mod foreign_keys;
-pub mod privileges;
+pub mod grants;
 pub mod probe;
 pub mod schema;
 pub mod scratch_schema;

@@ -11,7 +11,7 @@ mod scanner;
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
-use dm_model::TableName;
+use dm_model::{TableName, privilege::Grants};
 pub use mysql_async::Row;
 use mysql_async::{
     Conn, Value,
@@ -23,9 +23,7 @@ pub use self::scanner::Scanner;
 use crate::{
     Connector, Error, Purpose, Result, ServerFacts, SingleStatement,
     catalog::schema::{self, TableEntry},
-    facts,
-    privileges::{Grants, grants},
-    replica_status,
+    facts, grants, replica_status,
 };
 
 /// The longest wait for one answer or one row.
@@ -154,7 +152,16 @@ impl Inspector {
     /// # Errors
     /// The server does not answer.
     pub async fn grants(&mut self) -> Result<Grants> {
-        limited(grants(&mut self.conn)).await
+        limited(grants::read(&mut self.conn, &self.facts)).await
+    }
+
+    /// Whether the server has a binlog while `log_bin_trust_function_creators` is off. It then restricts who may create
+    /// triggers and functions.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn distrusts_creators(&mut self) -> Result<bool> {
+        Ok(self.facts.log_bin && !self.is_on("log_bin_trust_function_creators").await?)
     }
 
     /// The server's replication channels. `None`: the user may not list them.

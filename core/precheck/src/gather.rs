@@ -12,12 +12,8 @@ use dm_ddl::{
     SqlMode,
     table::{Table, parse_create},
 };
-use dm_model::{ClusterId, Epoch, TableName, error::Chain};
-use dm_mysql::{
-    Connector, Error, Purpose, ServerFacts, capabilities, facts,
-    privileges::{Grants, grants},
-    probe, schema, xa,
-};
+use dm_model::{ClusterId, Epoch, TableName, error::Chain, privilege::Grants};
+use dm_mysql::{Connector, Error, Purpose, ServerFacts, capabilities, facts, grants, schema, xa};
 use dm_rules::block_allow::DEFAULT_META_SCHEMA;
 use dm_store::{ddl_jobs, fence::FenceTarget};
 use dm_translate::Capabilities;
@@ -61,8 +57,6 @@ pub struct Both {
 pub struct GatheredSource {
     pub facts: ServerFacts,
     pub grants: Grants,
-    /// The user as GRANT names it: `'app'@'%'`.
-    pub account: String,
     /// The tables that the task includes, and where they go. A route that is not valid is an error text.
     pub tables: Vec<SourceTable>,
     /// False if `tables` come from a dump that was not read completely.
@@ -96,8 +90,6 @@ pub struct SourceTable {
 pub struct GatheredTarget {
     pub facts: ServerFacts,
     pub grants: Grants,
-    /// The user as GRANT names it: `'app'@'%'`.
-    pub account: String,
     /// TiDB: the tables about DDL jobs that the user may not read.
     pub denied: ddl_jobs::Denied,
     /// Target tables that exist.
@@ -120,18 +112,9 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
     }
     let facts = ServerFacts::offline(subtask.flavor);
     let capabilities = capabilities::of_offline_source(&facts);
-    let (grants, account, tables, binlogs, schemas) = Default::default();
-    Ok(GatheredSource {
-        facts,
-        grants,
-        account,
-        tables,
-        has_all_tables: false,
-        binlogs,
-        schemas,
-        capabilities,
-        prepared: None,
-    })
+    let grants = Grants::none(facts.platform());
+    let (tables, binlogs, schemas) = Default::default();
+    Ok(GatheredSource { facts, grants, tables, has_all_tables: false, binlogs, schemas, capabilities, prepared: None })
 }
 
 /// The second half of [`look`].
@@ -169,8 +152,7 @@ async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
 async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<GatheredSource, Error> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
-    let grants = grants(&mut conn).await?;
-    let account = probe::account(&mut conn).await?;
+    let grants = grants::read(&mut conn, &facts).await?;
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
     let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
@@ -229,17 +211,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource {
-        facts,
-        grants,
-        account,
-        tables,
-        has_all_tables: true,
-        binlogs,
-        schemas,
-        capabilities,
-        prepared,
-    })
+    Ok(GatheredSource { facts, grants, tables, has_all_tables: true, binlogs, schemas, capabilities, prepared })
 }
 
 async fn look_at_target(
@@ -250,8 +222,7 @@ async fn look_at_target(
     let server = dm_mysql::addresses::locate_target(&subtask.target).await?;
     let mut conn = Connector::new(&server, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
-    let grants = grants(&mut conn).await?;
-    let account = probe::account(&mut conn).await?;
+    let grants = grants::read(&mut conn, &facts).await?;
     let denied = if facts.is_tidb { ddl_jobs::denied(&mut conn).await? } else { ddl_jobs::Denied::default() };
     let fold = |name: &TableName| match facts.lower_case_table_names {
         0 => name.clone(),
@@ -279,7 +250,7 @@ async fn look_at_target(
     let schemas = schema::schemas(&mut conn).await?;
     let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
-    Ok(GatheredTarget { facts, grants, account, denied, tables, triggers, schemas, capabilities })
+    Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })
 }
 
 fn table_def(create: &str, facts: &ServerFacts) -> Result<Table, String> {

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_insight::retention::Settings;
-use dm_model::{TableName, human};
-use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, source::retention};
+use dm_model::{
+    TableName, human,
+    privilege::{Databases, Duty, Grants},
+};
+use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, source::retention};
 
 use crate::{
     gather::GatheredSource,
@@ -54,16 +57,17 @@ fn hidden_finding((kinds, privileges): (String, String)) -> Finding {
 }
 
 /// The kinds of objects that `information_schema` silently omits for this user, and the privileges that it lacks.
-pub fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)> {
-    let has = |privilege| databases.iter().all(|database| grants.has_on_schema(privilege, database));
-    let sees_routines = grants.has_globally("SELECT") || has("SHOW_ROUTINE") || has("EXECUTE");
+fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)> {
+    let databases = Databases::named(databases.iter().copied());
+    let missing = |duty| grants.missing(&[duty], &databases);
+    // A routine is also listed for an account that may call it.
+    let sees_routines = missing(Duty::CallFunctions).is_empty() || grants.allow(Duty::ReadRoutines);
     let kinds = [
-        ("triggers", "TRIGGER", has("TRIGGER")),
-        ("events", "EVENT", has("EVENT")),
-        ("routines", "global SELECT", sees_routines),
+        ("triggers", missing(Duty::ReadTriggers).names().join(", ")),
+        ("events", missing(Duty::ReadEvents).names().join(", ")),
+        ("routines", if sees_routines { String::new() } else { missing(Duty::ReadRoutines).to_string() }),
     ];
-    let (kinds, privileges): (Vec<_>, Vec<_>) =
-        kinds.into_iter().filter(|(.., is_visible)| !is_visible).map(|(kind, privilege, _)| (kind, privilege)).unzip();
+    let (kinds, privileges): (Vec<_>, Vec<_>) = kinds.into_iter().filter(|(_, lacking)| !lacking.is_empty()).unzip();
     (!kinds.is_empty()).then(|| (kinds.join(" and "), privileges.join(" and ")))
 }
 

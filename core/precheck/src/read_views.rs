@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
 use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
-use dm_model::{TableName, human::bytes, server::check::full_row_logging};
-use dm_mysql::{Connector, Purpose, Result, privileges::PrivilegeNeed, schema};
+use dm_model::{TableName, human::bytes, privilege::Duty, server::check::full_row_logging};
+use dm_mysql::{Connector, Purpose, Result, schema};
 
 use crate::{gather::GatheredSource, verdict::Finding};
 
@@ -50,7 +50,7 @@ fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Optio
     let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
     let reasons = [
         (!full_row_logging(facts).is_empty(), "the source has no binlog with full row images"),
-        (!source.grants.missing(PrivilegeNeed::Replication, &[]).is_empty(), "the account cannot read the binlog"),
+        (!Duty::STREAM.iter().all(|duty| source.grants.allow(*duty)), "the account cannot read the binlog"),
         (has_filters || subtask.dump.row_condition().is_some(), "the task has `where` or filters"),
         (subtask.enable_relay, "the source has a relay log"),
         ([subtask.on_refused_row, subtask.on_refused_ddl].contains(&OnRefused::Suspend), "the task may suspend tables"),

@@ -9,7 +9,6 @@
 //! ```
 
 mod checks;
-pub mod grants;
 mod privileges;
 mod server;
 

@@ -8,24 +8,27 @@ use dm_migration::{
     code::{NO_TABLES, PRIVILEGES, refusal},
     files::META_SCHEMA,
 };
-use dm_model::{TableName, error::Report};
-use dm_mysql::privileges::PrivilegeNeed;
-
-use crate::{
-    grants::{Account, Databases, Duty},
-    server::Server,
+use dm_model::{
+    TableName,
+    error::Report,
+    privilege::{Databases, Duty, Grants},
 };
+use dm_rules::pattern::grant_pattern;
+
+use crate::server::Server;
 
 const ONLY_FOR_OBJECTS: &str = "-- The next one is only for moving views, triggers, routines and events.";
 
 /// One server's part.
 struct Side<'a> {
     server: &'a mut Server,
-    account: Account,
+    grants: Grants,
+    has_performance_schema: bool,
+    distrusts_creators: bool,
     databases: Databases,
     duties: Vec<Duty>,
     /// The missing privileges without which the task cannot start.
-    essential: Vec<String>,
+    essential: Vec<&'static str>,
 }
 
 /// Returns the statements for what is missing, under a heading for each server.
@@ -63,7 +66,7 @@ pub(crate) async fn check(
     let grants = blocks.join("\n");
     let lacking = sides.iter().filter(|side| !side.essential.is_empty());
     let lacking =
-        lacking.map(|it| format!("{} lacks {} on {}", it.account.name, it.essential.join(", "), it.server.title));
+        lacking.map(|it| format!("{} lacks {} on {}", it.grants.account(), it.essential.join(", "), it.server.title));
     match (unmatched, lacking.collect::<Vec<_>>().join("; ")) {
         (Some(text), _) => {
             let fix = format!("Check the spelling. If it is right, the user lacks privileges.\n{grants}");
@@ -83,59 +86,85 @@ impl<'a> Side<'a> {
         patterns: Vec<&str>,
         tables: impl IntoIterator<Item = &TableName>,
     ) -> Result<Self, Report> {
-        let mut databases = Databases::new(META_SCHEMA);
-        databases.names = tables.into_iter().map(|table| table.schema.clone()).collect();
+        let mut databases =
+            Databases::named(tables.into_iter().map(|table| &table.schema)).with_meta_schema(META_SCHEMA);
         for pattern in patterns {
-            databases.is_all |= !databases.add_pattern(pattern);
+            match grant_pattern(pattern) {
+                Some(granted) => databases.patterns.extend([granted]),
+                None => databases.is_all = true,
+            }
             // Without SELECT, the user does not even see the tables.
             let is_listed = databases.names.iter().any(|name| name.eq_ignore_ascii_case(pattern));
             if !is_listed && !pattern.contains(['*', '?', '[']) {
                 databases.names.insert(pattern.to_owned());
             }
         }
-        Ok(Self { account: server.account().await?, server, databases, duties: Vec::new(), essential: Vec::new() })
+        Ok(Self {
+            grants: server.grants().await?,
+            has_performance_schema: server.has_performance_schema().await?,
+            distrusts_creators: server.distrusts_creators().await?,
+            server,
+            databases,
+            duties: Vec::new(),
+            essential: Vec::new(),
+        })
     }
 
-    fn names(&self) -> Vec<&str> {
-        self.databases.names.iter().map(String::as_str).collect()
+    /// The names of the privileges that `duties` lack on the known databases. Later databases do not prevent a start.
+    fn lacking_now(&self, duties: &[Duty]) -> Vec<&'static str> {
+        self.grants.missing(duties, &Databases::named(&self.databases.names).with_meta_schema(META_SCHEMA)).names()
     }
 
     fn plan_source(&mut self, migration: &Migration, is_reversible: bool) {
-        let (grants, facts, names) = (&self.account.grants, self.server.facts(), self.names());
-        let mut essential = grants.missing(PrivilegeNeed::Dump { with_lock: false }, &names);
-        essential.retain(|_| !names.is_empty());
+        let facts = self.server.facts();
+        let (platform, is_read_only) = (facts.platform(), facts.read_only);
+        let mut essential = self.lacking_now(&[Duty::ReadTables]);
         // A copy reads the binlog position, but not the binlog.
-        let replication = grants.missing(PrivilegeNeed::Replication, &[]).into_iter();
-        essential.extend(replication.filter(|privilege| !migration.copy_only || privilege != "REPLICATION SLAVE"));
-        // Without GTIDs, a consistent snapshot needs a lock.
-        let can_lock = ["RELOAD", "FLUSH_TABLES"].iter().any(|privilege| grants.has_globally(privilege))
-            || names.iter().all(|database| grants.has_on_schema("LOCK TABLES", database));
-        if !can_lock && !facts.has_gtid() {
-            essential.push(if facts.provider.is_some() { "LOCK TABLES" } else { "RELOAD" }.to_owned());
-        }
-        self.duties = vec![Duty::Copy];
-        if !migration.copy_only {
-            self.duties.extend([Duty::ReadBinlog, Duty::BlockAccounts, Duty::ReadWorkload]);
-            self.duties.extend(if is_reversible {
-                &[Duty::Apply, Duty::MoveObjects][..]
-            } else {
-                &[Duty::ReadObjects]
-            });
-            self.duties.extend((is_reversible && facts.read_only).then_some(Duty::OverrideReadOnly));
+        essential.extend(self.lacking_now(if migration.copy_only {
+            &[Duty::ReadBinlogPosition]
+        } else {
+            Duty::STREAM
+        }));
+        // Without GTIDs, a consistent snapshot needs one of the two locks.
+        let [for_server, for_tables] = [Duty::LockServer, Duty::LockTables].map(|duty| self.lacking_now(&[duty]));
+        if !facts.has_gtid() && !for_server.is_empty() && !for_tables.is_empty() {
+            essential.extend(if platform.provider.is_some() { for_tables } else { for_server });
         }
         self.essential = essential;
+        self.duties = Duty::to_copy(platform);
+        if migration.copy_only {
+            return;
+        }
+        self.duties.extend(Duty::REPLICATE);
+        self.plan_leaving();
+        if is_reversible {
+            self.duties.extend([Duty::APPLY, Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
+            self.duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
+        } else {
+            self.duties.extend(Duty::READ_OBJECTS);
+        }
     }
 
     fn plan_target(&mut self, migration: &Migration, has_binlog: bool, is_reversible: bool) {
-        let names = [self.names(), vec![META_SCHEMA]].concat();
-        self.essential = self.account.grants.missing(PrivilegeNeed::Meta, &names);
-        self.duties = vec![Duty::Apply, Duty::CreateTables];
-        if !migration.copy_only {
-            self.duties.extend([Duty::ReadAccounts, Duty::MoveObjects]);
-            self.duties.extend(has_binlog.then_some(Duty::ReadBinlog));
-            self.duties.extend(is_reversible.then_some(Duty::BlockAccounts));
-            self.duties.extend(is_reversible.then_some(Duty::ReadWorkload));
+        self.essential = self.lacking_now(&[Duty::WriteTables, Duty::StoreCheckpoints]);
+        self.duties = [Duty::APPLY, &[Duty::TryTables, Duty::FollowDdlJobs, Duty::ListDdlBlockers]].concat();
+        self.duties.extend(self.server.facts().generates_primary_keys.then_some(Duty::DisableGeneratedKeys));
+        if migration.copy_only {
+            return;
         }
+        self.duties.extend([&[Duty::ReadAccounts][..], Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
+        if has_binlog {
+            self.duties.extend(Duty::REPLICATE);
+        }
+        if is_reversible {
+            self.plan_leaving();
+        }
+    }
+
+    /// Adds the duties of a cutover that moves the application away from this server.
+    fn plan_leaving(&mut self) {
+        self.duties.extend(Duty::to_block_accounts(self.grants.platform()));
+        self.duties.extend(self.has_performance_schema.then_some(Duty::ReadDigests));
     }
 
     /// A sentence about a pattern that matches no visible database, which may be for lack of privileges.
@@ -146,8 +175,8 @@ impl<'a> Side<'a> {
         let visible = self.server.column("SHOW DATABASES").await?;
         let Some((pattern, similar)) = source.unmatched_pattern(&visible) else { return Ok(None) };
         let hint = similar.map(|name| format!("; the nearest name is `{name}`")).unwrap_or_default();
-        let (title, Account { name, grants, .. }) = (&self.server.title, &self.account);
-        if grants.has_globally("SHOW DATABASES") || grants.has_on_schema("SELECT", pattern) {
+        let (title, name, grants) = (&self.server.title, self.grants.account(), &self.grants);
+        if grants.allow(Duty::ListDatabases) || grants.allow_on_database(Duty::ReadTables, pattern) {
             let text = format!("no database of {title} matches `{pattern}`{hint}");
             return Err(refusal(NO_TABLES, text).with_workaround("Correct the name of the database."));
         }
@@ -156,16 +185,18 @@ impl<'a> Side<'a> {
 
     /// False only if the user can list the views and stored programs, and there are none.
     async fn may_have_objects(&mut self) -> Result<bool, Report> {
-        let sees_all = self.account.missing(&[Duty::ReadObjects], &self.databases).is_empty();
+        let sees_all = self.grants.missing(Duty::READ_OBJECTS, &self.databases).is_empty();
         Ok(!sees_all || !self.server.databases_with_objects().await?.is_disjoint(&self.databases.names))
     }
 
     fn statements(&self, may_have_objects: bool) -> Option<String> {
-        let mut lines = self.account.missing(&self.duties, &self.databases);
-        let creates = self.duties.contains(&Duty::MoveObjects);
-        let duties: &[Duty] = if creates { &[Duty::SetDefiners, Duty::CreatePrograms] } else { &[Duty::SetDefiners] };
-        let for_definers = self.account.missing(duties, &self.databases);
-        if may_have_objects && !for_definers.is_empty() {
+        let mut lines = self.grants.statements_for(&self.duties, &self.databases);
+        let creates = self.distrusts_creators && self.duties.contains(&Duty::CreateTriggers);
+        let mut duties = Duty::KEEP_ANY_DEFINER.to_vec();
+        duties.extend(creates.then_some(Duty::CreateLoggedPrograms));
+        let for_definers = self.grants.statements_for(&duties, &self.databases);
+        // A managed service grants none of these.
+        if may_have_objects && !for_definers.is_empty() && self.grants.platform().provider.is_none() {
             lines.push(ONLY_FOR_OBJECTS.to_owned());
             lines.extend(for_definers);
         }

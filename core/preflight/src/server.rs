@@ -7,10 +7,9 @@ use dm_migration::code::{LOGIN_REFUSED, UNREACHABLE, refusal};
 use dm_model::{
     TableName,
     error::{Chain, Report, Retry},
+    privilege::Grants,
 };
 use dm_mysql::{Product, ServerFacts, inspector::Inspector, schema::TableEntry};
-
-use crate::grants::Account;
 
 /// `ER_ACCESS_DENIED_ERROR` and `ER_ACCESS_DENIED_NO_PASSWORD_ERROR`.
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
@@ -117,8 +116,17 @@ impl Server {
         Ok(tables)
     }
 
-    pub(crate) async fn account(&mut self) -> Result<Account, Report> {
-        Account::read(&mut self.inspector).await.map_err(|error| self.failed(&error))
+    pub(crate) async fn grants(&mut self) -> Result<Grants, Report> {
+        self.inspector.grants().await.map_err(|error| self.failed(&error))
+    }
+
+    pub(crate) async fn has_performance_schema(&mut self) -> Result<bool, Report> {
+        self.inspector.is_on("performance_schema").await.map_err(|error| self.failed(&error))
+    }
+
+    /// Whether creating a trigger or function needs a further privilege.
+    pub(crate) async fn distrusts_creators(&mut self) -> Result<bool, Report> {
+        self.inspector.distrusts_creators().await.map_err(|error| self.failed(&error))
     }
 
     /// The databases that have views or stored programs, as far as the user can see.

@@ -15,13 +15,14 @@ use dm_cutover_rules::account::{Account, Destination, Fault, Reach, Scripts};
 use dm_model::{
     Product,
     human::{plural, short_list, short_list_of_clauses},
+    privilege::{Databases, Duty},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Address, Migration, Result,
     checklist::{
-        objects::{Needs, Objects, current_user},
+        objects::{Objects, current_user},
         problem::{Problem, reason},
         script_command,
     },
@@ -129,10 +130,9 @@ async fn read(
 ) -> Result<Option<Vec<Account>>> {
     match catalog::accounts(server).await {
         Err(error) if error.number().is_some() => {
-            let mut needs = Needs::default();
-            needs.on_schema("SELECT", "mysql");
+            let grants = server.grants().await?.statements_for(&[Duty::ReadAccounts], &Databases::default());
             let problem = Problem::HiddenAccounts { server: name, reason: reason(&error) };
-            findings.push(problem.with_sql(Severity::NotChecked, address, needs.statements(server).await?));
+            findings.push(problem.with_sql(Severity::NotChecked, address, grants));
             Ok(None)
         }
         accounts => Ok(Some(accounts?)),

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_cutover_rules::writes::Scope;
-use dm_model::{TableName, human::short_list};
+use dm_model::{TableName, human::short_list, privilege::Duty};
 use dm_mysql::{inspector::Inspector, schema::SYSTEM_SCHEMAS, text::literal};
 use dm_rules::online_ddl::TableKind;
 
@@ -109,7 +109,7 @@ impl Fingerprint {
             let mut server = source.connect().await?;
             let mut counters = counters(&mut server).await?;
             // A statement is counted when it begins, and may take effect hours later.
-            if !server.grants().await?.has_globally("PROCESS") || !server.query::<u8>(RUNNING_DDL).await?.is_empty() {
+            if !server.grants().await?.allow(Duty::ListSessions) || !server.query::<u8>(RUNNING_DDL).await?.is_empty() {
                 counters.clear();
             }
             let (schemas, mut listings) = (schemas(&mut server, source).await?, Vec::new());

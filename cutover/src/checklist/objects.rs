@@ -3,10 +3,10 @@
 //! What the target lacks and can take becomes a [`Program`] of the plan. The cutover never replaces an object that the
 //! target has.
 
-mod privileges;
 mod restoration;
 mod source;
 mod target;
+mod user;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ use dm_mysql::inspector::Inspector;
 
 use crate::{Address, Inventory, Migration, Result};
 
-pub(crate) use self::privileges::{Needs, current_user};
+pub(crate) use self::user::current_user;
 use self::{restoration::Restoration, source::SourceObjects};
 use crate::checklist::{definitions, dialects, problem::Problem, settings::set_globally};
 

@@ -11,6 +11,7 @@ use dm_cutover_machine::checklist::{Item, Topic};
 use dm_model::{
     Flavor, TableName,
     human::{plural, short_list},
+    privilege::{Databases, Duty},
 };
 use dm_mysql::{
     inspector::{Inspector, Row},
@@ -21,24 +22,20 @@ use crate::{
     Inventory, Migration, Result,
     checklist::{
         definitions::unless_denied,
-        objects::Needs,
         problem::{self, Problem},
     },
 };
 
 /// The share of changed rows at which InnoDB, too, considers its statistics stale.
 const STALE_PERCENT: u64 = 10;
-/// What ANALYZE TABLE needs.
-const PRIVILEGES: [&str; 2] = ["SELECT", "INSERT"];
 
 pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Item> {
     let mut target = migration.connect_target().await?;
     let (allowed, denied) = stale_tables(&mut target, inventory).await?;
     let mut findings = Vec::new();
     if !denied.is_empty() {
-        let mut needs = Needs::default();
-        denied.iter().for_each(|table| PRIVILEGES.iter().for_each(|it| needs.on_schema(it, &table.schema)));
-        let grants = needs.statements(&mut target).await?;
+        let databases = Databases::named(denied.iter().map(|table| &table.schema));
+        let grants = target.grants().await?.statements_for(&[Duty::AnalyzeTables], &databases);
         findings.push(
             Problem::MayNotAnalyze { tables: short_list(&denied) }.blocks_until(&migration.target_address(), grants),
         );
@@ -88,7 +85,7 @@ async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(
     let current: BTreeSet<TableName> = current.iter().map(|it| inventory.key(it)).collect();
     let grants = target.grants().await?;
     let stale = inventory.tables.iter().filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
-    let is_allowed = |it: &TableName| PRIVILEGES.iter().all(|name| grants.has_on_table(name, &it.schema, &it.table));
+    let is_allowed = |table: &TableName| grants.allow_on_table(Duty::AnalyzeTables, table);
     Ok(stale.map(|(_, table)| table.name.clone()).partition(is_allowed))
 }
 

@@ -6,11 +6,12 @@ use dm_model::{
     Flavor, Location, SourceId,
     dump::Summary,
     error::{Chain, Report},
+    privilege::{Databases, Duty},
     server::check::{self, Fix, Violation},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
 use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingCode, FindingLimits, progress::Prechecks};
-use dm_preflight::grants::{Account, Databases, Duty};
+use dm_rules::pattern::grant_pattern;
 use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
@@ -64,35 +65,38 @@ impl Privileges {
         target: &mut Inspector,
     ) -> Result<Self> {
         let (config, target_address) = (&subtask.config, migration.target_address());
-        let mut in_source = Databases::new(&config.meta_schema);
+        let mut in_source = Databases::default().with_meta_schema(&config.meta_schema);
         let mut in_target = in_source.clone();
-        for pattern in &config.block_allow_list.do_dbs {
-            in_source.add_pattern(pattern);
-        }
+        in_source.patterns.extend(config.block_allow_list.do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
+        in_target.patterns.extend(do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
         // A foreign database that the target's user cannot see would be replicated back.
-        in_target.is_all = do_dbs.is_empty() || !do_dbs.iter().all(|pattern| in_target.add_pattern(pattern));
+        in_target.is_all = do_dbs.is_empty() || do_dbs.iter().any(|pattern| grant_pattern(pattern).is_none());
         for table in inventory.tables.values() {
             in_target.names.insert(table.name.schema.clone());
             in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
         }
         let is_read_only = source.facts().read_only || migration.options.block == Some(BlockKind::Server);
-        let duties: &[Duty] = if is_read_only { &[Duty::Apply, Duty::OverrideReadOnly] } else { &[Duty::Apply] };
-        let (writer, reader) = (Account::read(source).await?, Account::read(target).await?);
+        let mut duties = Duty::APPLY.to_vec();
+        duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
+        let (writer, reader) = (source.grants().await?, target.grants().await?);
         let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
             obstacle(Problem::Unprivileged { server: server.to_owned(), provider: facts.provider }, address, grants)
         };
         let for_task = [
-            unprivileged("the source", &subtask.address(), source.facts(), writer.missing(duties, &in_source)),
+            unprivileged("the source", &subtask.address(), source.facts(), writer.statements_for(&duties, &in_source)),
             unprivileged(
                 "the target",
                 &target_address,
                 target.facts(),
-                reader.missing(&[Duty::ReadBinlog], &in_target),
+                reader.statements_for(Duty::REPLICATE, &in_target),
             ),
         ];
-        let mut later = vec![Duty::ReadObjects];
-        later.extend((migration.options.block != Some(BlockKind::External)).then_some(Duty::BlockAccounts));
-        let for_going_back = obstacle(Problem::UnprivilegedLater, &target_address, reader.missing(&later, &in_target));
+        let mut later = Duty::READ_OBJECTS.to_vec();
+        if migration.options.block != Some(BlockKind::External) {
+            later.extend(Duty::to_block_accounts(reader.platform()));
+        }
+        let for_going_back =
+            obstacle(Problem::UnprivilegedLater, &target_address, reader.statements_for(&later, &in_target));
         Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }

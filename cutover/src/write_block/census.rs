@@ -3,8 +3,11 @@
 //! Several sources, and the target, may be the same server. Such sources have the same census.
 
 use dm_cutover_rules::writers::{Code, CodeKind, Footprint, Login};
-use dm_model::{Flavor, TableName};
-use dm_mysql::{Result, inspector::Inspector, privileges::Grants};
+use dm_model::{
+    Flavor, TableName,
+    privilege::{Duty, Grants},
+};
+use dm_mysql::{Result, inspector::Inspector};
 use dm_rules::block_allow::{is_meta_schema, is_system_schema};
 
 use crate::{
@@ -95,7 +98,7 @@ impl Census {
         }
         let sql = "SELECT event_schema, event_name, definer, event_definition FROM information_schema.events \
                    WHERE status = 'ENABLED'";
-        Ok((rows(server, sql).await?.into_iter().map(event).collect(), self.grants.has_globally("EVENT")))
+        Ok((rows(server, sql).await?.into_iter().map(event).collect(), self.grants.allow(Duty::ReadEvents)))
     }
 }
 
@@ -117,6 +120,6 @@ async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
 async fn databases(server: &mut Inspector, grants: &Grants) -> Result<Vec<String>> {
     let used = rows::<1>(server, "SELECT DISTINCT table_schema FROM information_schema.tables").await?.concat();
     let mut all = rows::<1>(server, "SHOW DATABASES").await?.concat();
-    all.retain(|name| used.contains(name) || !grants.has_on_schema("SELECT", name));
+    all.retain(|name| used.contains(name) || !grants.allow_on_database(Duty::ReadTables, name));
     Ok(all)
 }

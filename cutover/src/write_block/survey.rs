@@ -24,9 +24,9 @@ use crate::{
         activity,
         census::{Census, connect_all},
         grant_tables,
-        privileges::{Need, User},
         problem::Problem,
         restriction::{Change, State, locked_accounts},
+        user::User,
     },
 };
 
@@ -151,8 +151,8 @@ pub async fn survey_target(
     }
     let grants = target.grants().await?;
     let user = User::read(&mut target, migration.target_address(), grants).await?;
-    let needs: Vec<Need<'_>> = inherited.iter().flat_map(|it| user.needs(it, &logins)).collect();
-    let finding = user.finding(&user.missing(needs), "the target".to_owned(), "let the application write".to_owned());
+    let missing = user.missing_for(&inherited, &logins);
+    let finding = user.finding(&missing, "the target".to_owned(), "let the application write".to_owned());
     Ok((inherited, Vec::from_iter(finding)))
 }
 

@@ -10,12 +10,10 @@ use dm_config::{SourceConfig, TaskConfig};
 use dm_model::{
     Flavor, SourceId, WorkerName,
     error::Scope,
+    privilege::{Databases, Duty},
     server::check::{self, Requirement},
 };
-use dm_mysql::{
-    Connector, Purpose, ServerFacts, facts,
-    privileges::{PrivilegeNeed, grants},
-};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, grants};
 use dm_proto::pb::{self, CommonWorkerResponse, SourceOp};
 use dm_state::{
     Command, Rejection, State,
@@ -130,7 +128,7 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
     Ok(elements)
 }
 
-fn lacking(privileges: &[String]) -> String {
+fn lacking(privileges: &[&str]) -> String {
     format!("the user cannot read the binlog: lack of privileges: {}", privileges.join(", "))
 }
 
@@ -251,7 +249,7 @@ async fn verify(
     context: &Context,
     leading: &LeaderState,
     source: &SourceConfig,
-) -> Result<(ServerFacts, Vec<String>), Error> {
+) -> Result<(ServerFacts, Vec<&'static str>), Error> {
     if source.is_offline() {
         return Ok((ServerFacts::offline(source.flavor), Vec::new()));
     }
@@ -259,10 +257,15 @@ async fn verify(
     password::check_source(context, leading, source).await?;
     let looked = async {
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
-        let (found, granted) = (facts(&mut conn).await, grants(&mut conn).await);
+        let found = facts(&mut conn).await;
+        let granted = match &found {
+            Ok(facts) => grants::read(&mut conn, facts).await.ok(),
+            Err(_) => None,
+        };
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
-        found.map(|facts| (facts, granted.map(|it| it.missing(PrivilegeNeed::Replication, &[])).unwrap_or_default()))
+        let missing = granted.map(|grants| grants.missing(Duty::STREAM, &Databases::all()).names());
+        found.map(|facts| (facts, missing.unwrap_or_default()))
     };
     let (facts, missing) = timeout(VERIFY_LIMIT, looked)
         .await

@@ -1,8 +1,11 @@
 //! Reads a workload from `performance_schema`. MySQL 8 keeps one sample of each digest; MariaDB and MySQL 5.7 keep none.
 
 use dm_cutover::{Result, Source};
-use dm_model::Product;
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::{
+    Product,
+    privilege::{Databases, Duty},
+};
+use dm_mysql::inspector::Inspector;
 use dm_statement::verdict::{Tally, Unchecked};
 use dm_workload::{Form, Sample, Settings, Sql, Workload};
 
@@ -16,10 +19,8 @@ pub(crate) async fn read(source: &Source, server: &mut Inspector, tally: &mut Ta
         return Ok(workload);
     }
     if server.try_execute(&format!("SELECT 1 FROM {DIGESTS} LIMIT 0"), "read the statement digests").await?.is_some() {
-        let account = server.query::<String>("SELECT CURRENT_USER()").await?.concat();
-        let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
-        let account = format!("{}@{}", literal(user), literal(host));
-        tally.add_gap(Unchecked::DigestsDenied { source: id, account }, 0);
+        let grant = server.grants().await?.statements_for(&[Duty::ReadDigests], &Databases::default()).concat();
+        tally.add_gap(Unchecked::DigestsDenied { source: id, grant }, 0);
         return Ok(workload);
     }
     let has_samples = server.facts().product() == Product::MySql && server.facts().is_at_least(8, 0);

@@ -221,7 +221,7 @@ async fn connect(it: &Fixture) -> Result<()> {
         create_user(server, "USAGE").await?;
         let grant = it.page.text(&format!("#{role} [data-grants] [data-code]")).await?.replace("'dm'", "app");
         for database in ["shop_01", "archive"] {
-            server.execute_as_root(&Vec::from_iter(grant.replace("your_database", database).lines())).await?;
+            server.execute_as_root(&Vec::from_iter(grant.replace("mydb", database).lines())).await?;
         }
         enter(&it.page, role, server, PASSWORD).await?;
     }

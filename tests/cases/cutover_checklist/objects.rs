@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_cutover::checklist;
 use dm_cutover_machine::{checklist::Topic, plan::Role};
 use dm_tests::wait;
-use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fixture::{Shop, expect, item, obey, ok, review};
 
@@ -25,6 +25,21 @@ const OBJECTS: [&str; 8] = [
 async fn add_objects(shop: &Shop<'_>) -> Result<()> {
     shop.source.execute(&["SET GLOBAL event_scheduler = ON"]).await?;
     shop.source.execute(&OBJECTS).await
+}
+
+/// A server uses only the most specific grant that matches a database, which is the printed one.
+pub(crate) async fn a_printed_grant_does_not_hide_the_grant_on_a_pattern(shop: &Shop<'_>) -> Result<()> {
+    add_objects(shop).await?;
+    let lean = "CREATE USER lean IDENTIFIED BY 'dm'";
+    shop.source.execute_as_root(&[lean, "GRANT SELECT ON `sho%`.* TO lean"]).await?;
+    shop.target.execute_as_root(&[lean, "GRANT SELECT, INSERT ON moved.* TO lean"]).await?;
+    obey(&review(&shop.migration("lean")?).await?, Topic::Objects, shop.source).await?;
+
+    let mut session = Conn::new(shop.source.opts_as("lean", "dm")).await?;
+    let triggers = "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'shop'";
+    ensure!(session.query::<String, _>(triggers).await?.len() == 2);
+    session.query_drop("SELECT * FROM shop.orders").await?;
+    Ok(session.disconnect().await?)
 }
 
 pub(crate) async fn the_printed_grants_are_enough_to_create_everything(shop: &Shop<'_>) -> Result<()> {

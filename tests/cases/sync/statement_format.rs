@@ -112,15 +112,18 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
     bench.sections = bench.sections.replace("[ops]", "[ops, percona]");
     bench.created += 1;
 
-    for (sql, grant) in [
-        ("INSERT INTO inbox SELECT id FROM app.t", "GRANT TRIGGER ON `ops`.*"),
-        ("INSERT INTO of_log SELECT id FROM app.t", "GRANT SELECT, SHOW VIEW ON `ops`.*"),
-        ("INSERT INTO log VALUES (counts())", "GRANT SELECT ON *.*"),
+    let to_read_routines =
+        if bench.source.kind() == ServerKind::MariaDb { "SELECT ON mysql.proc" } else { "SHOW_ROUTINE ON *.*" };
+    for (sql, privileges) in [
+        ("INSERT INTO inbox SELECT id FROM app.t", "TRIGGER ON `ops`.*"),
+        ("INSERT INTO of_log SELECT id FROM app.t", "SELECT, SHOW VIEW ON `ops`.*"),
+        ("INSERT INTO log VALUES (counts())", to_read_routines),
     ] {
         log_statements(&bench, &[sql]).await?;
         let report = bench.spawn().await?.failure().await?.report;
-        ensure!(report.code == 60840 && report.message.ends_with(grant), "{report}");
-        bench.source.execute_as_root(&[&format!("{grant} TO dm")]).await?;
+        let grant = format!("GRANT {privileges} TO 'dm'@'%';");
+        ensure!(report.code == 60840 && report.message.ends_with(&grant), "{report}");
+        bench.source.execute_as_root(&[&grant]).await?;
     }
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;

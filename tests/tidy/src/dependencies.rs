@@ -55,7 +55,6 @@ pub const LAWS: &[Law] = &[
             "dm-model",
             "dm-mysql",
             "dm-precheck",
-            "dm-preflight",
             "dm-projection",
             "dm-proto",
             "dm-rules",

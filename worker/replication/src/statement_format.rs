@@ -29,7 +29,7 @@ pub enum StatementFormatRefusal {
     Changes { table: TableName },
     #[error("it can change {table} through {through}")]
     Reaches { table: TableName, through: TableName },
-    #[error("whether it changes replicated tables through {object} cannot be determined without GRANT {grant}")]
+    #[error("whether it changes replicated tables through {object} cannot be determined without {grant}")]
     Hidden { object: TableName, grant: String },
     #[error("it uses {object}, whose definition or triggers may have been removed since")]
     Redefined { object: TableName },

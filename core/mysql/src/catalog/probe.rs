@@ -30,18 +30,6 @@ pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
     Ok((limit.unwrap_or_default(), used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
 }
 
-/// The account that the server has authenticated, quoted for a GRANT statement: `'app'@'%'`.
-///
-/// # Errors
-/// The query fails.
-pub async fn account(conn: &mut Conn) -> Result<String> {
-    let user: Option<String> =
-        conn.query_first("SELECT CURRENT_USER()").await.map_err(Error::query("read the account"))?;
-    let user = user.unwrap_or_default();
-    let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
-    Ok(format!("{}@{}", literal(name), literal(host)))
-}
-
 /// Whether an event begins at this offset of a binlog file.
 pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
     // The error comes after the header of the result, so the rows must be read.

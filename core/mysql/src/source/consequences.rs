@@ -15,12 +15,15 @@ use dm_ddl::{
     effects::{self, Consequences, Effect, Operation},
     table::parse_create,
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{
+    TableName,
+    privilege::{Databases, Duty},
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
     Error, Result,
-    catalog::{privileges::grants, schema},
+    catalog::{grants, schema},
     facts,
     text::literal,
 };
@@ -30,18 +33,19 @@ use crate::{
 /// # Errors
 /// A query fails.
 pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
-    let (facts, grants) = (facts(conn).await?, grants(conn).await?);
+    let facts = facts(conn).await?;
+    let grants = grants::read(conn, &facts).await?;
     let version = Some(facts.version_in_comments());
     let context = ParseContext { flavor: facts.flavor, version, tidb_comments: false, ..ParseContext::default() };
     let name = effect.object();
-    let has = |privilege| grants.has_on_table(privilege, &name.schema, &name.table);
-    let hidden = |privileges| {
-        Ok(Consequences::Hidden { grant: format!("{privileges} ON {}.*", quote_identifier(&name.schema)) })
+    let may = |duty| grants.allow_on_table(duty, name);
+    let hidden = |duties: &[Duty]| {
+        Ok(Consequences::Hidden { grant: grants.statements_for(duties, &Databases::named([&name.schema])).join(" ") })
     };
     let found = match effect {
         Effect::Call(_) => {
-            if !grants.has_globally("SELECT") && !grants.has_globally("SHOW_ROUTINE") {
-                return Ok(Consequences::Hidden { grant: "SELECT ON *.*".to_owned() });
+            if !may(Duty::ReadRoutines) {
+                return hidden(&[Duty::ReadRoutines]);
             }
             let list = format!(
                 "SELECT routine_type, routine_name FROM information_schema.routines \
@@ -52,13 +56,13 @@ pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
             of_programs(conn, &list, &name.schema, context).await?
         }
         Effect::Write(_, operation) if schema::is_view(conn, name).await? => {
-            if !has("SELECT") || !has("SHOW VIEW") {
-                return hidden("SELECT, SHOW VIEW");
+            if !may(Duty::ReadTables) || !may(Duty::ReadViews) {
+                return hidden(&[Duty::ReadTables, Duty::ReadViews]);
             }
             let sql = schema::create_table(conn, name).await?;
             sql.and_then(|sql| effects::of_view(&sql, &context, &name.schema, *operation))
         }
-        Effect::Write(..) if !has("TRIGGER") => return hidden("TRIGGER"),
+        Effect::Write(..) if !may(Duty::ReadTriggers) => return hidden(&[Duty::ReadTriggers]),
         Effect::Write(_, operation) => of_table(conn, name, *operation, context).await?,
     };
     Ok(found.map_or(Consequences::Unreadable, Consequences::Known))

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use dm_config::SubtaskConfig;
-use dm_model::{Flavor, error::Chain};
+use dm_model::{
+    Flavor,
+    error::Chain,
+    privilege::{Databases, Duty},
+};
 use dm_mysql::{
     inspector::Inspector,
-    privileges::PrivilegeNeed,
     read_replica::{Pair, Problem, Refusal},
 };
 
@@ -49,7 +52,7 @@ async fn check(subtask: &SubtaskConfig, source: &GatheredSource, findings: &mut 
     }
     // The location of a view is looked up in the binlog, also by a task that does not replicate.
     if !subtask.mode.has_sync() {
-        let missing = source.grants.missing(PrivilegeNeed::Replication, &[]);
+        let missing = source.grants.missing(Duty::STREAM, &Databases::all()).names();
         findings
             .extend(missing.iter().map(|it| Finding::fail(format!("lack of privileges: {it}, for `read-replica`"))));
     }

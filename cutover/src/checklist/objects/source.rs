@@ -7,13 +7,10 @@ use dm_cutover_rules::{
     object::{Creation, Kind, Object},
     routes::Routes,
 };
-use dm_model::TableName;
+use dm_model::{TableName, privilege::Missing};
 use dm_mysql::ServerFacts;
 
-use super::{
-    Restoration,
-    privileges::{Needs, User},
-};
+use super::{Restoration, user::User};
 use crate::{
     Inventory, Result, Source,
     checklist::{definitions, problem::Problem},
@@ -40,7 +37,7 @@ impl SourceObjects {
         let mut listed = definitions::stored_objects(&mut server).await?;
         listed.retain(|object| is_migrated(source, object));
         let routes = routes(source_idx, source, inventory, &listed);
-        let (mut kinds, mut needs, mut irreversible) = (BTreeSet::new(), Needs::default(), Vec::new());
+        let (mut kinds, mut needs, mut irreversible) = (BTreeSet::new(), Missing::default(), Vec::new());
         for schema in routes.databases.keys() {
             // Views are listed for anybody who may select from them.
             let has_views = listed.iter().any(|it| it.kind == Kind::View && it.name.schema == *schema);
@@ -50,7 +47,7 @@ impl SourceObjects {
             {
                 let lacking = user.to_read(kind, schema);
                 kinds.extend((!lacking.is_empty()).then_some(kind));
-                needs.extend(lacking);
+                needs.merge(lacking);
             }
         }
         let mut hidden = None;
@@ -58,7 +55,7 @@ impl SourceObjects {
             let names: Vec<String> = kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
             let problem = Problem::Hidden { id: source.id().clone(), kinds: names.join(", ") };
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
-            hidden = Some(problem.blocks_until(&source.address(), needs.statements(&mut server).await?));
+            hidden = Some(problem.blocks_until(&source.address(), user.grants.statements(&needs)));
         }
         let runs_events = server.is_on("event_scheduler").await?;
         let mut creations = Vec::new();
@@ -67,13 +64,13 @@ impl SourceObjects {
             creations.push(Creation::new(object, definition, &routes));
         }
         // A trigger is dropped only by a user who can create it again.
-        let mut needs = Needs::default();
+        let mut needs = Missing::default();
         creations
             .iter()
             .filter(|it| it.object.kind == Kind::Trigger)
-            .for_each(|it| needs.extend(user.to_create(&it.in_source())));
+            .for_each(|it| needs.merge(user.to_restore(&it.in_source())));
         if !needs.is_empty() {
-            let grants = needs.statements(&mut server).await?.join(" ");
+            let grants = user.grants.statements(&needs).join(" ");
             irreversible.push(format!(
                 "DM's user could not restore the triggers of source {} without this on {}: {grants}",
                 source.id(),

@@ -7,14 +7,11 @@ use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
 use dm_model::{
     TableName,
     human::{short_list, short_list_of_clauses},
+    privilege::Missing,
 };
 use dm_mysql::inspector::Inspector;
 
-use super::{
-    is_passive,
-    privileges::{Needs, User},
-    titles,
-};
+use super::{is_passive, titles, user::User};
 use crate::{
     Inventory, Migration, Result,
     checklist::{definitions, problem::Problem, script_command, settings::set_globally},
@@ -58,12 +55,11 @@ pub(super) fn names(objects: &[Creation]) -> BTreeSet<TableName> {
 pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
     let mut target = migration.connect_target().await?;
     let user = User::read(&mut target).await?;
-    let accounts = definitions::account_names(&mut target).await?;
     let functions: Vec<&TableName> =
         missing.iter().filter(|it| it.object.kind == Kind::Function).map(|it| &it.name).collect();
     let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
     let [mut orphaned, mut denied, mut untrusted] = [const { Vec::new() }; 3];
-    let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Needs::default());
+    let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Missing::default());
     for &creation in missing {
         if let Some(reason) = &creation.refusal {
             refused.entry(reason).or_default().push(creation);
@@ -71,10 +67,10 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         }
         let (definer, mut lacking) = (&creation.object.definer, user.to_create(creation));
         if creation.object.kind == Kind::View {
-            functions.iter().filter(|it| creation.needs(it)).for_each(|it| lacking.extend(user.to_call(it)));
+            functions.iter().filter(|it| creation.needs(it)).for_each(|it| lacking.merge(user.to_call(it)));
         }
         let obstacles = [
-            (&mut orphaned, !definer.is_empty() && accounts.as_deref().is_some_and(|all| !has_definer(all, definer))),
+            (&mut orphaned, user.is_orphan(definer)),
             (&mut denied, !lacking.is_empty()),
             (&mut untrusted, user.distrusts_programs && creation.needs_trust()),
         ];
@@ -83,7 +79,7 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
             objects.push(creation);
             is_withheld = true;
         }
-        needs.extend(lacking);
+        needs.merge(lacking);
         if is_withheld {
             withheld.insert(creation.name.clone());
         } else {
@@ -103,10 +99,10 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         findings.push(problem.blocks([script_command(migration, &["accounts"])]));
     }
     if !denied.is_empty() {
-        findings.push(match target.facts().provider.filter(|_| needs.is_administrative()) {
+        findings.push(match target.facts().provider.filter(|_| needs.has_global()) {
             Some(provider) => Problem::Restricted { objects: titles(denied), provider }.blocks([]),
             None => Problem::Unprivileged { objects: titles(denied) }
-                .blocks_until(&migration.target_address(), needs.statements(&mut target).await?),
+                .blocks_until(&migration.target_address(), user.grants.statements(&needs)),
         });
     }
     if !untrusted.is_empty() {
@@ -116,10 +112,4 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         );
     }
     Ok((creatable, findings))
-}
-
-/// A server looks a definer up like a client, so an account for any host will do.
-fn has_definer(accounts: &[(String, String)], definer: &str) -> bool {
-    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
-    accounts.iter().any(|it| it.0 == user && (it.1 == "%" || it.1.eq_ignore_ascii_case(host)))
 }

@@ -5,24 +5,24 @@ use dm_cutover_machine::{
     plan::Restriction,
 };
 use dm_cutover_rules::{writers::Effect, writes::Scope as _};
-use dm_model::human::short_list;
+use dm_model::{human::short_list, privilege::Duty};
 use dm_mysql::inspector::Inspector;
 
 use crate::{
     Migration, Result, Source,
     write_block::{
         census::{Census, Event},
-        privileges::{Need, User},
         problem::Problem,
         query::{parse_account, quote_account},
+        user::User,
     },
 };
 
 pub(super) struct Events {
     pub(super) restrictions: Vec<Restriction>,
     pub(super) findings: Vec<Finding>,
-    /// What DM needs to determine whether other events write to migrated tables.
-    pub(super) needs: Vec<Need<'static>>,
+    /// What DM must do to determine whether other events write to migrated tables.
+    pub(super) duties: Vec<Duty>,
     /// The scheduler is on, and an enabled event may write to a migrated table.
     pub(super) may_write: bool,
 }
@@ -46,9 +46,9 @@ impl Events {
             is_migrated,
         };
         let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
-        let mut this = Self { restrictions, findings: Vec::new(), needs: Vec::new(), may_write: false };
+        let mut this = Self { restrictions, findings: Vec::new(), duties: Vec::new(), may_write: false };
         if !server.is_on("event_scheduler").await? {
-            this.restrictions.retain(|it| user.missing(user.needs(it, census.logins())).is_empty());
+            this.restrictions.retain(|it| user.missing_for(std::slice::from_ref(it), census.logins()).is_empty());
             return Ok(this);
         }
         let id = || source.id().clone();
@@ -68,8 +68,8 @@ impl Events {
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
-        this.needs.extend((!are_all).then_some(Need::ListEvents));
-        this.needs.extend((!are_all || !foreign.is_empty()).then_some(Need::ReadRoutines));
+        this.duties.extend((!are_all).then_some(Duty::ListAllEvents));
+        this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
         if !opaque.is_empty() {
             let problem = Problem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
             this.findings.push(problem.to_finding(Severity::Blocks));

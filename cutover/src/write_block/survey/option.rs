@@ -8,12 +8,11 @@ use dm_cutover_machine::{
     plan::{Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::{Class, Login, Proposal, Session};
-use dm_model::human::short_list;
+use dm_model::{human::short_list, privilege::Duty};
 
 use super::Site;
 use crate::write_block::{
     kill,
-    privileges::Need,
     problem::Problem,
     restriction::{Change, describe, locked_accounts},
 };
@@ -146,36 +145,38 @@ impl<'a> BlockOption<'a> {
 
     fn check_privileges(&mut self, site: &Site<'_>) {
         let (Site { user, census, .. }, WriteBlock { source, kind, restrictions, .. }) = (site, &self.block);
-        let mut needs: Vec<Need<'_>> = restrictions.iter().flat_map(|it| user.needs(it, census.logins())).collect();
+        let mut duties: Vec<Duty> = Vec::new();
         let alters = restrictions.iter().any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
-        needs.extend((alters && site.state.is_read_only).then_some(Need::PassReadOnly));
+        duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
             let hidden = |what| Problem::Hidden { id: source.clone(), what };
-            optional.push((vec![Need::ListSessions], Severity::NotChecked, hidden("open transactions")));
-            optional.push((site.events.needs.clone(), Severity::Blocks, hidden("all events and routines")));
+            optional.push((vec![Duty::ListSessions], Severity::NotChecked, hidden("open transactions")));
+            optional.push((site.events.duties.clone(), Severity::Blocks, hidden("all events and routines")));
         } else {
-            needs.extend(&site.events.needs);
-            needs.extend([Need::ReadAccounts, Need::ListDatabases, Need::ListSessions, Need::Kill]);
+            duties.extend(&site.events.duties);
+            duties.extend([Duty::ReadAccounts, Duty::ListDatabases, Duty::ListSessions, Duty::KillSessions]);
             // So that one GRANT is enough, although the accounts are not known yet.
-            needs.extend(census.logins.is_none().then_some(Need::Lock));
-            needs.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Need::TouchProtected));
+            duties.extend(census.logins.is_none().then_some(Duty::LockAccounts));
+            duties.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Duty::ActOnSystemUsers));
         }
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
-            optional.push((vec![Need::SkipBinlog], Severity::Warning, Problem::Logged { id: source.clone() }));
+            optional.push((vec![Duty::SkipBinlog], Severity::Warning, Problem::Logged { id: source.clone() }));
         }
         let purpose = format!("impose the block `{}`", kind.as_str());
-        match user.finding(&user.missing(needs), format!("source {source}"), purpose) {
+        let mut missing = user.missing_for(restrictions, census.logins());
+        missing.merge(user.missing(&duties));
+        match user.finding(&missing, format!("source {source}"), purpose) {
             Some(finding) => self.findings.push(finding),
-            // As under a partial revoke. Such a block would stop nobody.
+            // The server hides the accounts in spite of the privilege. Such a block would stop nobody.
             None if census.logins.is_none() && *kind != BlockKind::External => {
                 let problem = Problem::Hidden { id: source.clone(), what: "the grant tables" };
                 self.findings.push(problem.to_finding(Severity::Fatal));
             }
             None => {}
         }
-        for (needs, severity, problem) in optional {
-            let missing = user.missing(needs);
+        for (duties, severity, problem) in optional {
+            let missing = user.missing(&duties);
             self.findings
                 .extend((!missing.is_empty()).then(|| problem.to_finding(severity).with_command(user.grant(&missing))));
         }

@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use dm_migration::draft::Login;
+use dm_migration::{draft::Login, files::META_SCHEMA};
+use dm_model::{
+    Product,
+    privilege::{Databases, Duty, Grants, Platform},
+};
 use maud::{Markup, html};
 
 use super::{Job, Step, Wizard, default_button, refusal};
@@ -13,9 +17,8 @@ use crate::{
 
 /// Bounds the connections that one form opens.
 const MAX_SOURCES: usize = 64;
-/// Before a login, neither the server's version nor the databases are known. `dm_preflight::grants` is exact.
-const SOURCE_PRIVILEGES: &str = "SELECT, RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT";
-const TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, TRIGGER";
+/// Before a login, the server is not known. Every product accepts the statements for this one. The review is exact.
+const ASSUMED: Platform = Platform::new(Product::MySql, (8, 4, 0));
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
     ("REQUIRED", "Required"),
@@ -109,7 +112,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             }
             details open[idx == 0 || idx == n_sources] data-grants {
                 summary { "Privileges" }
-                (ui::code(&if idx == n_sources { target_grants() } else { grant(SOURCE_PRIVILEGES, "*") }))
+                (ui::code(&if idx == n_sources { target_grants() } else { source_grants() }))
                 small { @if idx == n_sources { "Repeat the last line for each database that DM will write. " } "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
             }
             (tls(&id, login))
@@ -118,13 +121,15 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
     ui::card(&id, &title, tools, body)
 }
 
-/// Writing to `*.*` would include the grant tables.
-fn target_grants() -> String {
-    [grant("PROCESS", "*"), grant(TARGET_PRIVILEGES, "dm_meta"), grant(TARGET_PRIVILEGES, "your_database")].join("\n")
+fn source_grants() -> String {
+    let duties = [Duty::to_copy(ASSUMED).as_slice(), Duty::REPLICATE].concat();
+    Grants::none(ASSUMED).statements_for(&duties, &Databases::all()).join("\n")
 }
 
-fn grant(privileges: &str, database: &str) -> String {
-    format!("GRANT {privileges} ON {database}.* TO 'dm'@'%';")
+/// Writing to `*.*` would include the grant tables.
+fn target_grants() -> String {
+    let databases = Databases::named(["mydb"]).with_meta_schema(META_SCHEMA);
+    Grants::none(ASSUMED).statements_for(Duty::APPLY, &databases).join("\n")
 }
 
 fn tls(id: &str, login: &Login) -> Markup {

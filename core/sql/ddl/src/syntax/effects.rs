@@ -63,7 +63,7 @@ pub enum Effect {
 pub enum Consequences {
     /// The effects that follow directly.
     Known(BTreeSet<Effect>),
-    /// The user cannot see the definitions without this grant, such as ``TRIGGER ON `ops`.*``.
+    /// The user cannot see the definitions until an administrator has run this GRANT statement.
     Hidden { grant: String },
     /// A definition is not understood.
     Unreadable,

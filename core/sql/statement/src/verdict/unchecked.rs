@@ -15,10 +15,10 @@ pub enum Unchecked {
     NoDigests {
         source: String,
     },
-    /// `account` is quoted for SQL.
+    /// `grant` is the statement that lets DM's account read them.
     DigestsDenied {
         source: String,
-        account: String,
+        grant: String,
     },
     PreparedStatements,
     SilentProxy {
@@ -51,12 +51,9 @@ impl Unchecked {
             Self::NoDigests { source } => {
                 (&format!("The performance_schema of source {source} records no statements"), USE_LOG)
             }
-            Self::DigestsDenied { source, account } => (
+            Self::DigestsDenied { source, grant } => (
                 &format!("DM may not read the performance_schema of source {source}"),
-                &format!(
-                    "Pass a log with --log, or run in the source: \
-                     GRANT SELECT ON performance_schema.events_statements_summary_by_digest TO {account};"
-                ),
+                &format!("Pass a log with --log, or run in the source: {grant}"),
             ),
             Self::PreparedStatements => {
                 ("performance_schema has no digests of prepared statements; these calls are of all databases", USE_LOG)

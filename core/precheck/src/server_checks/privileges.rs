@@ -1,0 +1,162 @@
+//! The findings about the privileges of DM's accounts. A task fails the precheck only for those without which it cannot
+//! begin. For the others, a warning says what they are good for.
+
+use dm_model::{
+    Product,
+    privilege::{Databases, Duty, Grants, Missing, Platform},
+};
+
+use crate::{gather::GatheredTarget, verdict::Finding};
+
+const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list selects. Check the spelling of its \
+                                patterns. If it is right, grant SELECT on the databases to migrate.";
+/// Each finding repeats its statements, so more databases get one on `*.*`.
+const MAX_GRANTED_SCHEMAS: usize = 20;
+
+/// `schemas` are the source's databases in which the account sees a table of the task.
+pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
+    let (Platform { product, provider, .. }, databases) = (grants.platform(), databases(schemas));
+    let failure = failure(grants, &[Duty::ReadTables], &databases);
+    let failure = failure.map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
+    let warning = |duty, without: &str| {
+        let missing = Some(grants.missing(&[duty], &databases).widened()).filter(|missing| !missing.is_empty())?;
+        let text = format!("lack of privileges: {}; without it, {without}", missing.names().join(", "));
+        Some(Finding::warn(text).with_instruction(fix("source", grants, &missing)))
+    };
+    let mut findings = Vec::from_iter(failure);
+    findings
+        .extend(warning(Duty::InspectInnoDb, "the copy cannot see InnoDB's history list or detect a truncated table"));
+    let avoid = |provider| format!("If {provider} denies that privilege, run no DDL on the source during the copy.");
+    let blocked = warning(Duty::ReleaseTables, "DDL on a source table is blocked until the full copy ends");
+    findings.extend(blocked.map(|finding| finding.on_provider(provider, avoid)));
+    if let Some(provider) = provider.filter(|_| product != Product::MariaDb && !schemas.is_empty()) {
+        let without = format!("the copy may not start, because {provider} can deny FLUSH TABLES WITH READ LOCK");
+        findings.extend(warning(Duty::LockTables, &without));
+    }
+    findings
+}
+
+pub(super) fn to_replicate(grants: &Grants) -> Vec<Finding> {
+    Vec::from_iter(failure(grants, Duty::STREAM, &Databases::all()))
+}
+
+/// The task cannot begin without its own tables. Other privileges may never be needed, or may be granted on single
+/// tables.
+pub(super) fn of_target(
+    target: &GatheredTarget,
+    meta_schema: &str,
+    schemas: &[&str],
+    has_foreign_keys: bool,
+) -> Vec<Finding> {
+    let GatheredTarget { facts, grants, denied, .. } = target;
+    let own = grants.missing(&[Duty::StoreCheckpoints], &Databases::default().with_meta_schema(meta_schema));
+    let failure = |privilege| {
+        Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lack_of(privilege)))
+            .with_instruction(fix("target", grants, &own))
+    };
+    let mut findings = Vec::from_iter(own.names().into_iter().map(failure));
+
+    // The server was asked about these tables, because TiDB's enhanced security can hide them in spite of a grant.
+    let unreadable = |table: &str, duty, effect: &str| {
+        let text = format!("lack of Select privilege on {table}, so {effect}");
+        let statements = grants.statements_for(&[duty], &Databases::default());
+        if statements.is_empty() { text } else { format!("{text}: {}", statements.join(" ")) }
+    };
+    for table in &denied.jobs {
+        findings.push(Finding::fail(unreadable(table, Duty::FollowDdlJobs, "no DDL can be replicated")));
+    }
+    for table in &denied.blockers {
+        let effect = "query-status cannot name a transaction that blocks a DDL";
+        findings.push(Finding::warn(unreadable(table, Duty::ListDdlBlockers, effect)));
+    }
+
+    if facts.generates_primary_keys && !grants.allow(Duty::DisableGeneratedKeys) {
+        let text = format!(
+            "sql_generate_invisible_primary_key is ON, so tables without a primary key get an extra column or are \
+             refused: {}",
+            grants.statements_for(&[Duty::DisableGeneratedKeys], &Databases::all()).concat()
+        );
+        findings.push(Finding::warn(text).on_provider(facts.provider, |provider| {
+            format!(
+                "The service may deny that privilege. {}",
+                provider.set("sql_generate_invisible_primary_key", "OFF")
+            )
+        }));
+    }
+
+    let mut duties = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::InspectInnoDb];
+    duties.extend(has_foreign_keys.then_some(Duty::CreateForeignKeys));
+    let missing = printable(grants, &duties, &databases(schemas));
+    let fix = fix("target", grants, &missing);
+    let others = missing.names().into_iter().filter(|privilege| !own.names().contains(privilege));
+    findings.extend(others.map(|privilege| Finding::warn(lack_of(privilege)).with_instruction(&fix)));
+    findings
+}
+
+/// Without `schemas`, the privileges are needed globally.
+fn databases(schemas: &[&str]) -> Databases {
+    if schemas.is_empty() { Databases::all() } else { Databases::named(schemas.iter().copied()) }
+}
+
+fn printable(grants: &Grants, duties: &[Duty], databases: &Databases) -> Missing {
+    let missing = grants.missing(duties, databases);
+    if databases.names.len() > MAX_GRANTED_SCHEMAS { missing.widened() } else { missing }
+}
+
+/// For a source. `None` if nothing is missing.
+fn failure(grants: &Grants, duties: &[Duty], databases: &Databases) -> Option<Finding> {
+    let missing = Some(printable(grants, duties, databases)).filter(|missing| !missing.is_empty())?;
+    let text = format!("lack of privileges: {}", missing.names().join(", "));
+    Some(Finding::fail(text).with_instruction(fix("source", grants, &missing)))
+}
+
+/// In the words of the original DM: `lack of Update global (*.*) privilege`.
+fn lack_of(privilege: &str) -> String {
+    let (first, rest) = privilege.split_at(1);
+    format!("lack of {first}{} global (*.*) privilege", rest.to_lowercase())
+}
+
+fn fix(server: &str, grants: &Grants, missing: &Missing) -> String {
+    format!("On the {server}, run: {}", grants.statements(missing).join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CheckState::{self, Fail, Warn};
+
+    const MYSQL: Platform = Platform::new(Product::MySql, (8, 0, 36));
+    const MARIADB: Platform = Platform::new(Product::MariaDb, (10, 11, 19));
+
+    fn account(platform: Platform, held: &str) -> Grants {
+        Grants::parse(platform, "u@%", &[format!("GRANT {held} TO `u`@`%`")])
+    }
+
+    #[test]
+    fn what_a_copy_can_do_without_is_warned_of() {
+        let severities = |platform, held| -> Vec<CheckState> {
+            to_copy(&account(platform, held), &["s"]).iter().map(|finding| finding.severity).collect()
+        };
+        assert_eq!(severities(MYSQL, "SELECT, PROCESS ON *.*"), []);
+        assert_eq!(severities(MYSQL, "SELECT ON *.*"), [Warn]);
+        assert_eq!(severities(MYSQL, "RELOAD ON *.*"), [Fail, Warn]);
+        assert_eq!(severities(MARIADB, "SELECT, PROCESS ON *.*"), [Warn]);
+        assert_eq!(severities(MARIADB, "SELECT, PROCESS, BINLOG ADMIN ON *.*"), []);
+    }
+
+    #[test]
+    fn tables_are_not_granted_globally() {
+        let grants = account(MYSQL, "SELECT ON `shop`.*");
+        assert_eq!(to_copy(&grants, &[])[0].instruction, NO_VISIBLE_TABLE);
+        assert_eq!(
+            to_copy(&grants, &["a", "b", "shop"])[0].instruction,
+            "On the source, run: GRANT SELECT ON `a`.* TO 'u'@'%'; GRANT SELECT ON `b`.* TO 'u'@'%';"
+        );
+    }
+
+    #[test]
+    fn missing_privileges_are_named() {
+        let findings = to_replicate(&account(MYSQL, "SELECT, REPLICATION SLAVE ON *.*"));
+        assert_eq!(findings[0].short_error, "lack of privileges: REPLICATION CLIENT");
+    }
+}

@@ -1,0 +1,104 @@
+//! DM's account in a server whose views and stored programs it reads or creates: the duties that each object involves.
+
+use dm_cutover_rules::object::{Creation, Kind};
+use dm_model::{
+    TableName,
+    name::quote_identifier,
+    privilege::{Databases, Duty, Grants, Missing},
+};
+use dm_mysql::{Result, inspector::Inspector};
+
+use crate::checklist::definitions::{account_names, unless_denied};
+
+/// DM's user in one server.
+pub(super) struct User {
+    name: String,
+    pub(super) grants: Grants,
+    /// User and host of every account. `None`: the user may not read them.
+    accounts: Option<Vec<(String, String)>>,
+    /// The accounts with `SYSTEM_USER`, as `user@host`. `None`: the user may not read them.
+    system_users: Option<Vec<String>>,
+    /// The server has a binlog, and `log_bin_trust_function_creators` is off.
+    pub(super) distrusts_programs: bool,
+}
+
+/// The quoted name of the connection's account.
+pub(crate) async fn current_user(server: &mut Inspector) -> Result<String> {
+    let name = server.query::<String>("SELECT CURRENT_USER()").await?.concat();
+    let (user, host) = name.rsplit_once('@').unwrap_or((&name, "%"));
+    Ok(format!("{}@{}", quote_identifier(user), quote_identifier(host)))
+}
+
+impl User {
+    pub(super) async fn read(server: &mut Inspector) -> Result<Self> {
+        let sql = "SELECT CONCAT(user, '@', host) FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
+        let has_system_users = !Duty::ActOnSystemUsers.needs(server.facts().platform()).is_empty();
+        Ok(Self {
+            name: current_user(server).await?,
+            grants: server.grants().await?,
+            accounts: account_names(server).await?,
+            system_users: if has_system_users { unless_denied(server.query(sql).await)? } else { Some(Vec::new()) },
+            distrusts_programs: server.distrusts_creators().await?,
+        })
+    }
+
+    /// Whether the server is known to have no account for `definer`. It looks a definer up like a client, so an account
+    /// for any host will do.
+    pub(super) fn is_orphan(&self, definer: &str) -> bool {
+        let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
+        let is_definer =
+            |(name, from): &(String, String)| name == user && (from == "%" || from.eq_ignore_ascii_case(host));
+        !definer.is_empty() && self.accounts.as_ref().is_some_and(|accounts| !accounts.iter().any(is_definer))
+    }
+
+    /// What the user lacks to list and read all objects of this kind in a database.
+    pub(super) fn to_read(&self, kind: Kind, schema: &str) -> Missing {
+        let duty = match kind {
+            Kind::View => Duty::ReadViews,
+            Kind::Trigger => Duty::ReadTriggers,
+            Kind::Event => Duty::ReadEvents,
+            Kind::Function | Kind::Procedure => Duty::ReadRoutines,
+        };
+        self.missing(&[duty], schema)
+    }
+
+    /// What the user lacks to create a view that calls this function.
+    pub(super) fn to_call(&self, function: &TableName) -> Missing {
+        self.missing(&[Duty::CallFunctions], &function.schema)
+    }
+
+    /// What the user lacks to create the object once its DEFINER exists, and to drop it again.
+    pub(super) fn to_create(&self, Creation { object, name, .. }: &Creation) -> Missing {
+        let mut duties = vec![match object.kind {
+            Kind::Function | Kind::Procedure => Duty::CreateRoutines,
+            Kind::View => Duty::CreateViews,
+            Kind::Trigger => Duty::CreateTriggers,
+            Kind::Event => Duty::CreateEvents,
+        }];
+        if self.distrusts_programs && matches!(object.kind, Kind::Function | Kind::Trigger) {
+            duties.push(Duty::CreateLoggedPrograms);
+        }
+        if object.quoted_definer() != self.name {
+            let is_system_user = match &self.system_users {
+                Some(accounts) => accounts.contains(&object.definer),
+                None => object.definer.starts_with("root@"),
+            };
+            duties.push(Duty::KeepDefiners);
+            duties.extend(is_system_user.then_some(Duty::ActOnSystemUsers));
+        }
+        self.missing(&duties, &name.schema)
+    }
+
+    /// What the user lacks to drop the object and create it again as it is now, even if its DEFINER no longer exists.
+    pub(super) fn to_restore(&self, creation: &Creation) -> Missing {
+        let mut missing = self.to_create(creation);
+        if self.is_orphan(&creation.object.definer) {
+            missing.merge(self.missing(&[Duty::KeepOrphanDefiners], &creation.name.schema));
+        }
+        missing
+    }
+
+    fn missing(&self, duties: &[Duty], schema: &str) -> Missing {
+        self.grants.missing(duties, &Databases::named([schema]))
+    }
+}

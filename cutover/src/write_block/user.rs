@@ -1,0 +1,83 @@
+//! DM's account in a server that it blocks: the duties that each restriction involves, and the finding for the
+//! privileges that they lack.
+
+use dm_cutover_machine::{
+    checklist::{Finding, Severity},
+    plan::{Account, Restriction},
+};
+use dm_cutover_rules::writers::Login;
+use dm_model::privilege::{Databases, Duty, Grants, Missing};
+use dm_mysql::{ServerFacts, inspector::Inspector};
+
+use crate::{
+    Address,
+    write_block::{
+        problem::Problem,
+        query::{parse_account, rows},
+    },
+};
+
+/// DM's user in one server.
+pub(crate) struct User {
+    account: Account,
+    address: Address,
+    pub(crate) facts: ServerFacts,
+    grants: Grants,
+}
+
+impl User {
+    pub(crate) async fn read(server: &mut Inspector, address: Address, grants: Grants) -> dm_mysql::Result<Self> {
+        let account = parse_account(&rows::<1>(server, "SELECT CURRENT_USER()").await?.concat().concat());
+        Ok(Self { account, address, facts: server.facts().clone(), grants })
+    }
+
+    /// What the user lacks for duties that concern no migrated database.
+    pub(crate) fn missing(&self, duties: &[Duty]) -> Missing {
+        self.grants.missing(duties, &Databases::default())
+    }
+
+    /// What the user lacks to impose or lift `restrictions`. `logins` is empty if the server's accounts are not known.
+    pub(crate) fn missing_for(&self, restrictions: &[Restriction], logins: &[Login]) -> Missing {
+        let is_system_user = |account: &Account| {
+            let login = logins.iter().find(|login| login.account == *account);
+            login.map_or(account.user == "root", |login| login.is_protected)
+        };
+        let mut missing = Missing::default();
+        for restriction in restrictions {
+            missing.merge(match restriction {
+                Restriction::ReadOnly | Restriction::SuperReadOnly => self.missing(&[Duty::SetReadOnly]),
+                Restriction::LockedAccount(account) => {
+                    let mut duties = vec![Duty::ReadAccounts, Duty::LockAccounts];
+                    duties.extend(is_system_user(account).then_some(Duty::ActOnSystemUsers));
+                    self.missing(&duties)
+                }
+                Restriction::DisabledEvent { name, definer, .. } => {
+                    let definer = parse_account(definer);
+                    let is_orphan = !logins.is_empty() && logins.iter().all(|login| login.account.user != definer.user);
+                    let mut duties = vec![Duty::CreateEvents];
+                    duties.extend((definer != self.account).then_some(Duty::KeepDefiners));
+                    duties.extend(is_orphan.then_some(Duty::KeepOrphanDefiners));
+                    duties.extend(is_system_user(&definer).then_some(Duty::ActOnSystemUsers));
+                    self.grants.missing(&duties, &Databases::named([&name.schema]))
+                }
+            });
+        }
+        missing
+    }
+
+    /// The statements that grant `missing`.
+    pub(crate) fn grant(&self, missing: &Missing) -> String {
+        self.address.script(self.grants.statements(missing))
+    }
+
+    /// `None` if nothing is missing. `purpose`: a verb and its object.
+    pub(crate) fn finding(&self, missing: &Missing, server: String, purpose: String) -> Option<Finding> {
+        let privileges = (!missing.is_empty()).then(|| missing.to_string())?;
+        Some(match self.facts.provider.filter(|_| missing.is_withheld_by_services()) {
+            Some(provider) => Problem::Restricted { server, privileges, provider }.to_finding(Severity::Fatal),
+            None => Problem::Unprivileged { server, privileges, purpose }
+                .to_finding(Severity::Fatal)
+                .with_command(self.grant(missing)),
+        })
+    }
+}
