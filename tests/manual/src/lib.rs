@@ -1,7 +1,8 @@
 //! Generates the reference pages of the manual, and checks its links and tutorials.
 //!
-//! The generators read source text and `--help` output, so this crate depends on no product crate (ADR 41).
-//! `tests/manual.rs` compares their output with the committed pages, and `make reference` updates those.
+//! The generators read source text and `--help` output, so the only product crate that this one uses is `dm-model`, for
+//! the table of privileges (ADR 41). `tests/manual.rs` compares their output with the committed pages, and
+//! `make reference` updates those.
 
 pub mod book;
 pub mod codes;
@@ -9,6 +10,7 @@ pub mod commands;
 pub mod keys;
 pub mod menu;
 pub mod metrics;
+pub mod privileges;
 pub mod tutorial;
 
 mod markdown;

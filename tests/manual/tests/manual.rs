@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_manual::{book, codes, commands, keys, menu, metrics, tutorial};
+use dm_manual::{book, codes, commands, keys, menu, metrics, privileges, tutorial};
 use dm_tidy::tree::{self, Source};
 use tempfile::TempDir;
 
@@ -61,6 +61,13 @@ fn reference_of_error_codes_is_current() -> Result<()> {
 #[test]
 fn reference_of_metrics_is_current() -> Result<()> {
     expect_after(MARKER, "reference/metric-list.md", &metrics::render(&product()?)?)
+}
+
+#[test]
+fn reference_of_privileges_is_current() -> Result<()> {
+    let (title, page) = ("# Grant privileges\n", "move/grants.md");
+    let text = fs::read_to_string(root().join("docs").join(page))?;
+    expect_after(title, page, &privileges::render(text.strip_prefix(title).context("find the title")?)?)
 }
 
 #[test]
