@@ -39,5 +39,5 @@ pub trait TaskStatus: Sync {
 
 /// The failure of [`TaskStatus::compare_idle`] if the worker reports `reason`.
 pub fn not_compared(source: &SourceId, reason: String) -> Failure {
-    problem::Problem::NotValidated { id: source.clone(), missing: reason }.into()
+    problem::ProofProblem::NotValidated { id: source.clone(), missing: reason }.into()
 }

@@ -1,7 +1,7 @@
 //! Whether rows may be read from a source's `read-replica`, and when it has caught up (ADR 85). Only reads.
 //!
 //! The precheck, read views and validation ask through a [`Pair`]. Each of its methods fails if a server does not answer,
-//! or with a [`Refusal`] inside the error. [`Prefix`] places a view of the replica in the primary's binlog.
+//! or with a [`UnusableReplica`] inside the error. [`Prefix`] places a view of the replica in the primary's binlog.
 
 mod prefix;
 mod problem;
@@ -14,7 +14,7 @@ use dm_model::{Flavor, GtidSet, TableName};
 
 pub use self::{
     prefix::Prefix,
-    problem::{Problem, Refusal},
+    problem::{ReplicaProblem, UnusableReplica},
 };
 use crate::{Error, Result, inspector::Inspector, text::literal};
 
@@ -32,9 +32,9 @@ impl Pair<'_> {
     pub async fn check(&mut self) -> Result<()> {
         let (primary, replica) = (self.primary.facts(), self.replica.facts());
         let flavor = primary.flavor;
-        self.refuse((primary.identity() == replica.identity()).then_some(Problem::IsPrimary))?;
+        self.refuse((primary.identity() == replica.identity()).then_some(ReplicaProblem::IsPrimary))?;
         let have_gtids = [primary, replica].iter().all(|it| it.flavor == flavor && it.log_bin && it.has_gtid());
-        self.refuse((!have_gtids).then_some(Problem::NoGtids))?;
+        self.refuse((!have_gtids).then_some(ReplicaProblem::NoGtids))?;
         self.check_channels().await?;
         let variables: Vec<(String, Option<String>)> = self.replica.query(rules::SETTINGS_QUERY).await?;
         let variables = variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
@@ -67,7 +67,7 @@ impl Pair<'_> {
                 on_wait();
             }
         }
-        Err(self.refusal(Problem::Behind { gtids, seconds }))
+        Err(self.refusal(ReplicaProblem::Behind { gtids, seconds }))
     }
 
     /// Refuses a replica that lacks one of `tables`, unless the primary has dropped it. Call it after [`Self::catch_up`].
@@ -75,18 +75,18 @@ impl Pair<'_> {
         let present: BTreeSet<TableName> = self.replica.table_names().await?.into_iter().map(|it| it.name).collect();
         for table in tables.iter().filter(|table| !present.contains(table)) {
             if self.primary.create_table(table).await?.is_some() && self.replica.create_table(table).await?.is_none() {
-                return Err(self.refusal(Problem::MissingTable(table.clone())));
+                return Err(self.refusal(ReplicaProblem::MissingTable(table.clone())));
             }
         }
         Ok(())
     }
 
     /// The error for a problem of this replica.
-    pub fn refusal(&self, problem: Problem) -> Error {
+    pub fn refusal(&self, problem: ReplicaProblem) -> Error {
         refusal(self.config, problem)
     }
 
-    fn refuse(&self, problem: Option<Problem>) -> Result<()> {
+    fn refuse(&self, problem: Option<ReplicaProblem>) -> Result<()> {
         problem.map_or(Ok(()), |problem| Err(self.refusal(problem)))
     }
 
@@ -126,9 +126,10 @@ async fn gtids(server: &mut Inspector, variables: &[&str], replica: &DbConfig) -
         texts.extend(rows.into_iter().flatten().filter(|text| !text.is_empty()));
     }
     let text = texts.join(",");
-    rules::parse_gtids(server.facts().flavor, &text).ok_or_else(|| refusal(replica, Problem::UnreadableGtids(text)))
+    rules::parse_gtids(server.facts().flavor, &text)
+        .ok_or_else(|| refusal(replica, ReplicaProblem::UnreadableGtids(text)))
 }
 
-fn refusal(replica: &DbConfig, problem: Problem) -> Error {
-    Error::caller(problem.retry(), Refusal { address: format!("{}:{}", replica.host, replica.port), problem })
+fn refusal(replica: &DbConfig, problem: ReplicaProblem) -> Error {
+    Error::caller(problem.retry(), UnusableReplica { address: format!("{}:{}", replica.host, replica.port), problem })
 }

@@ -27,7 +27,7 @@ pub struct Shard {
 
 /// One way in which the target table may break the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Difference {
+pub struct SchemaDifference {
     /// Continues "the target's table …", such as ``lacks KEY `a` (`a`)``.
     pub text: String,
     /// Clauses of ALTER TABLE. Empty if the target cannot be repaired.
@@ -35,7 +35,7 @@ pub struct Difference {
 }
 
 /// What `target` lacks of any shard, and the restrictions that it has beyond every shard.
-pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<Difference> {
+pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifference> {
     let additions = |shard| [columns::additions(shard, target), keys::additions(shard, target)].concat();
     let mut found = shards.first().map(additions).unwrap_or_default();
     for shard in shards.iter().skip(1) {
@@ -56,7 +56,7 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<Difference> {
 }
 
 /// The ALTER TABLE with all repairs, on one line. `None` if there is none.
-pub fn repair(table: &TableName, differences: &[Difference]) -> Option<String> {
+pub fn repair(table: &TableName, differences: &[SchemaDifference]) -> Option<String> {
     let mut clauses: Vec<&str> = Vec::new();
     for clause in differences.iter().flat_map(|it| &it.repair) {
         if !clauses.contains(&clause.as_str()) {
@@ -69,13 +69,13 @@ pub fn repair(table: &TableName, differences: &[Difference]) -> Option<String> {
     (!clauses.is_empty() && is_safe).then_some(sql)
 }
 
-fn options(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+fn options(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     let lost = [
         ("is not partitioned", shard.table.is_partitioned() && !target.is_partitioned()),
         ("has no system versioning", shard.table.def.is_system_versioned() && !target.def.is_system_versioned()),
     ];
     lost.into_iter()
         .filter(|it| it.1)
-        .map(|(text, _)| Difference { text: text.to_owned(), repair: Vec::new() })
+        .map(|(text, _)| SchemaDifference { text: text.to_owned(), repair: Vec::new() })
         .collect()
 }

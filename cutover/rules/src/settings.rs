@@ -77,7 +77,7 @@ pub struct Settings {
 
 /// A setting of the target that may break the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Difference {
+pub struct SettingDifference {
     /// Continues "in the target, …".
     pub text: String,
     /// `variable = value`, if SET GLOBAL can remove the difference.
@@ -107,7 +107,7 @@ impl Usage {
 
 impl Settings {
     /// How `target` differs from this source.
-    pub fn differences(&self, target: &Self, usage: &Usage) -> Vec<Difference> {
+    pub fn differences(&self, target: &Self, usage: &Usage) -> Vec<SettingDifference> {
         let mut found = Vec::from_iter(self.time_zone(target));
         found.extend(self.sql_mode(target));
         found.extend(self.connection_collation(target, usage));
@@ -123,19 +123,19 @@ impl Settings {
             let text = format!("`max_connections` is {limit}, and the source has had {}", self.n_peak_connections);
             let own = self.value("max_connections").and_then(|it| it.parse().ok()).unwrap_or(0);
             let assignment = Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
-            found.push(Difference { text, assignment });
+            found.push(SettingDifference { text, assignment });
         }
         // With 1, the source does not even show how the application spells its names.
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
         if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
             let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
-            found.push(Difference { text, assignment: None });
+            found.push(SettingDifference { text, assignment: None });
         }
         found
     }
 
     /// Those differences that explain why a statement behaves differently, by session variable.
-    pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<(&'static str, Difference)> {
+    pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<(&'static str, SettingDifference)> {
         let found = [self.time_zone(target), self.sql_mode(target), self.connection_collation(target, usage)];
         let named = ["time_zone", "sql_mode", "collation_connection"].into_iter().zip(found);
         named.filter_map(|(name, difference)| Some((name, difference?))).collect()
@@ -150,7 +150,7 @@ impl Settings {
         self.variables.get(name).or_else(|| self.variables.get(alias)).map(String::as_str)
     }
 
-    fn variable(&self, target: &Self, name: &str) -> Option<Difference> {
+    fn variable(&self, target: &Self, name: &str) -> Option<SettingDifference> {
         let (own, other) = (self.value(name)?, target.variables.get(name)?);
         let size = |value: &str| match value.parse::<f64>() {
             Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
@@ -160,24 +160,24 @@ impl Settings {
         let is_unused = target.product == Product::TiDb && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
         let differs = if EQUAL.contains(&name) { !own.eq_ignore_ascii_case(other) } else { size(other)? < size(own)? };
         let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { quote_text(own) };
-        (differs && !is_unused).then(|| Difference {
+        (differs && !is_unused).then(|| SettingDifference {
             text: format!("`{name}` is {other} instead of {own}"),
             assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
         })
     }
 
     /// It can override every other setting. Only a plain SET is proposed, because a failure would refuse all logins.
-    fn init_connect(&self, target: &Self) -> Option<Difference> {
+    fn init_connect(&self, target: &Self) -> Option<SettingDifference> {
         let [own, other] =
             [self, target].map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
         let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
-        (!own.eq_ignore_ascii_case(other)).then(|| Difference {
+        (!own.eq_ignore_ascii_case(other)).then(|| SettingDifference {
             text: "`init_connect` differs from the source's".to_owned(),
             assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", quote_text(own))),
         })
     }
 
-    fn time_zone(&self, target: &Self) -> Option<Difference> {
+    fn time_zone(&self, target: &Self) -> Option<SettingDifference> {
         let offset = |seconds: &i64| {
             format!(
                 "{}{:02}:{:02}",
@@ -193,13 +193,13 @@ impl Settings {
             [fixed] => Some(fixed.clone()),
             _ => self.value("time_zone").filter(|it| *it != "SYSTEM").map(str::to_owned),
         };
-        (self.offsets_seconds != target.offsets_seconds).then(|| Difference {
+        (self.offsets_seconds != target.offsets_seconds).then(|| SettingDifference {
             text: format!("`time_zone` is {} instead of {}", describe(target), describe(self)),
             assignment: zone.map(|zone| format!("time_zone = {}", quote_text(&zone))),
         })
     }
 
-    fn sql_mode(&self, target: &Self) -> Option<Difference> {
+    fn sql_mode(&self, target: &Self) -> Option<SettingDifference> {
         let (own, other) = (self.modes(), target.modes());
         let changes_meaning = |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
         let added = other.difference(&own).copied().filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
@@ -210,7 +210,7 @@ impl Settings {
         let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
         let modes: Vec<&str> = kept.chain(&lost).copied().collect();
         let is_possible = target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
-        (!parts.is_empty()).then(|| Difference {
+        (!parts.is_empty()).then(|| SettingDifference {
             text: format!("`sql_mode` {}", parts.join(", and ")),
             assignment: is_possible.then(|| format!("sql_mode = {}", quote_text(&modes.join(",")))),
         })
@@ -222,7 +222,7 @@ impl Settings {
         modes.map(|it| if it == "STRICT_ALL_TABLES" { "STRICT_TRANS_TABLES" } else { it }).collect()
     }
 
-    fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<Difference> {
+    fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
         let (own, other) = (&self.connection_collation, &target.connection_collation);
         // The connection's collation also decides how literals and the results of functions compare.
         let changes_case = own.ends_with("_ci") != other.ends_with("_ci");
@@ -237,14 +237,14 @@ impl Settings {
             _ => None,
         };
         let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
-        Some(Difference { text, assignment })
+        Some(SettingDifference { text, assignment })
     }
 
     /// Some drivers adopt it for their connections, with its charset.
-    fn server_collation(&self, target: &Self, usage: &Usage) -> Option<Difference> {
+    fn server_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
         let [own, other] = [self, target].map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
         let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
-        Some(Difference {
+        Some(SettingDifference {
             text: format!("`collation_server` is {other} instead of {wanted}"),
             assignment: Some(format!("collation_server = {}", quote_text(&wanted.replace("utf8mb3", "utf8")))),
         })

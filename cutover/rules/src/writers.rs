@@ -15,5 +15,5 @@ pub use self::{
     access::{Class, GrantTables, Level, Login, Privilege},
     footprint::{Code, CodeKind, Effect, Footprint},
     proposal::{Proposal, Situation},
-    session::{Session, Transaction},
+    session::{ServerSession, Transaction},
 };

@@ -23,7 +23,7 @@ use crate::{
     Address, Migration, Result,
     checklist::{
         objects::{Objects, current_user},
-        problem::{Problem, reason},
+        problem::{ChecklistProblem, reason},
         script_command,
     },
 };
@@ -115,7 +115,7 @@ pub(crate) async fn review(
             true => {
                 summary += &format!(" The target lacks {accounts}, with only global privileges and no session in them.")
             }
-            false => findings.push(Problem::UnknownApplication { accounts }.finding(Severity::NotChecked)),
+            false => findings.push(ChecklistProblem::UnknownApplication { accounts }.finding(Severity::NotChecked)),
         }
     }
     Ok((Item::new(Topic::Accounts, summary, findings), scripts))
@@ -131,7 +131,7 @@ async fn read(
     match catalog::accounts(server).await {
         Err(error) if error.number().is_some() => {
             let grants = server.grants().await?.statements_for(&[Duty::ReadAccounts], &Databases::default());
-            let problem = Problem::HiddenAccounts { server: name, reason: reason(&error) };
+            let problem = ChecklistProblem::HiddenAccounts { server: name, reason: reason(&error) };
             findings.push(problem.with_sql(Severity::NotChecked, address, grants));
             Ok(None)
         }
@@ -170,29 +170,30 @@ fn describe(
     if !missing.is_empty() {
         let names = if scripts.object_grants.is_empty() { &["accounts"][..] } else { &["accounts", "object-grants"] };
         findings.push(
-            Problem::MissingAccess { what: short_list_of_clauses(missing) }.blocks([script_command(migration, names)]),
+            ChecklistProblem::MissingAccess { what: short_list_of_clauses(missing) }
+                .blocks([script_command(migration, names)]),
         );
     }
     if !on_columns.is_empty() {
-        findings.push(Problem::ColumnPrivileges { privileges: short_list_of_clauses(on_columns) }.blocks([]));
+        findings.push(ChecklistProblem::ColumnPrivileges { privileges: short_list_of_clauses(on_columns) }.blocks([]));
     }
     if !passwords.is_empty() {
-        let problem = Problem::NeedsPassword { accounts: short_list(&passwords) };
+        let problem = ChecklistProblem::NeedsPassword { accounts: short_list(&passwords) };
         findings.push(problem.blocks_until(&target, passwords.iter().map(set_password)));
     }
     if !plugins.is_empty() {
         let accounts = short_list(plugins.iter().map(|(name, plugin)| format!("{name} ({plugin})")));
         findings.push(
-            Problem::UnusablePlugin { accounts }
+            ChecklistProblem::UnusablePlugin { accounts }
                 .blocks_until(&target, plugins.iter().map(|(name, _)| set_password(name))),
         );
     }
     if !locked.is_empty() {
         let commands = locked.iter().map(|name| format!("ALTER USER {name} ACCOUNT UNLOCK;"));
-        findings.push(Problem::Locked { accounts: short_list(&locked) }.blocks_until(&target, commands));
+        findings.push(ChecklistProblem::Locked { accounts: short_list(&locked) }.blocks_until(&target, commands));
     }
     if !changed.is_empty() {
-        findings.push(Problem::OtherPassword { accounts: short_list(changed) }.finding(Severity::Warning));
+        findings.push(ChecklistProblem::OtherPassword { accounts: short_list(changed) }.finding(Severity::Warning));
     }
     findings
 }

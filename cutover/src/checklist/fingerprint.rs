@@ -13,7 +13,7 @@ use dm_model::{TableName, human::short_list, privilege::Duty};
 use dm_mysql::{inspector::Inspector, schema::SYSTEM_SCHEMAS, text::literal};
 use dm_rules::online_ddl::TableKind;
 
-use crate::{Inventory, Migration, Result, Source, checklist::problem::Problem};
+use crate::{Inventory, Migration, Result, Source, checklist::problem::ChecklistProblem};
 
 /// A table of `information_schema`, whose rows belong to the object `schema`.`name`.
 struct Listing {
@@ -150,7 +150,7 @@ impl Fingerprint {
                 }
             };
             if !changed.is_empty() {
-                return Err(Problem::Changed { id: source.id().clone(), objects: short_list(changed) }.into());
+                return Err(ChecklistProblem::Changed { id: source.id().clone(), objects: short_list(changed) }.into());
             }
         }
         Ok(())

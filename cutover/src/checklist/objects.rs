@@ -32,7 +32,7 @@ use crate::{Address, Inventory, Migration, Result};
 
 pub(crate) use self::user::current_user;
 use self::{restoration::Restoration, source::SourceObjects};
-use crate::checklist::{definitions, dialects, problem::Problem, settings::set_globally};
+use crate::checklist::{definitions, dialects, problem::ChecklistProblem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
@@ -104,7 +104,9 @@ impl Objects {
         let (creatable, findings) = Box::pin(target::creatable(migration, &readable)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
-            objects.findings.push(Problem::Refused { objects: short_list(&inventory.unscripted_objects) }.blocks([]));
+            objects
+                .findings
+                .push(ChecklistProblem::Refused { objects: short_list(&inventory.unscripted_objects) }.blocks([]));
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
         let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
@@ -116,8 +118,8 @@ impl Objects {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
             objects.findings.push(match runs_events {
-                true => Problem::SchedulerOn { events: titles(&events) }.blocks_until(&address, disable),
-                false => Problem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
+                true => ChecklistProblem::SchedulerOn { events: titles(&events) }.blocks_until(&address, disable),
+                false => ChecklistProblem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
             });
         }
         let is_replicated = migration.sources.iter().any(|it| it.is_replicated());
@@ -232,7 +234,7 @@ impl Objects {
         if !running.is_empty() {
             let commands: BTreeSet<String> = running.iter().filter_map(stop).map(|sql| sql + ";").collect();
             let objects = titles(running.iter().map(|it| &it.creation));
-            self.findings.push(Problem::RunsTwice { objects }.blocks_until(address, commands));
+            self.findings.push(ChecklistProblem::RunsTwice { objects }.blocks_until(address, commands));
         }
     }
 
@@ -256,7 +258,8 @@ impl Objects {
         }
         if !stale.is_empty() {
             let commands: BTreeSet<String> = stale.iter().map(|it| it.drop_sql() + ";").collect();
-            self.findings.push(Problem::OtherDefinition { objects: titles(&stale) }.blocks_until(address, commands));
+            self.findings
+                .push(ChecklistProblem::OtherDefinition { objects: titles(&stale) }.blocks_until(address, commands));
         }
         Ok(())
     }

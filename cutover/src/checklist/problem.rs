@@ -9,7 +9,7 @@ use dm_model::{
 use crate::Address;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub(crate) enum ChecklistProblem {
     #[error("in the target, {differences}")]
     Schema { differences: String },
     #[error("in the target, {differences}")]
@@ -72,7 +72,7 @@ pub(crate) enum Problem {
     NotAnalyzed { table: TableName, reason: String },
 }
 
-impl Problem {
+impl ChecklistProblem {
     /// A finding that blocks until it is fixed or accepted. `commands` are for a shell.
     pub(crate) fn blocks(self, commands: impl IntoIterator<Item = String>) -> Finding {
         Finding::new(Severity::Blocks, &self).with_command(printable(commands).collect::<Vec<_>>().join("\n"))
@@ -102,7 +102,7 @@ fn printable(commands: impl IntoIterator<Item = String>) -> impl Iterator<Item =
     commands.into_iter().filter(|it| !it.contains(char::is_control) && !it.contains("\\`"))
 }
 
-impl Coded for Problem {
+impl Coded for ChecklistProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Schema { .. } => {

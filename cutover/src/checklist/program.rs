@@ -7,7 +7,7 @@ use crate::{
     Result,
     checklist::{
         definitions::execute_definition,
-        problem::{Problem, reason},
+        problem::{ChecklistProblem, reason},
     },
 };
 
@@ -30,7 +30,7 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
     }
     match outcome {
         Err(error) if !error.number().is_some_and(|number| EXISTS.contains(&number)) => {
-            Err(Problem::NotCreated { title: program.title.clone(), reason: reason(&error) }.into())
+            Err(ChecklistProblem::NotCreated { title: program.title.clone(), reason: reason(&error) }.into())
         }
         Ok(()) | Err(_) => Ok(()),
     }

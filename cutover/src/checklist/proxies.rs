@@ -16,7 +16,7 @@ use dm_model::{human::short_list, shell_word};
 use dm_proto::proxy::{Census, ClientSession};
 
 use self::{
-    problem::{Obstacle, Problem},
+    problem::{Obstacle, ProxyProblem},
     remainder::Remainder,
 };
 use crate::{Inventory, Migration, Result};
@@ -39,7 +39,7 @@ pub async fn review_proxies(
         match census {
             Ok(census) => sessions.extend(&census.sessions),
             Err(reason) => findings.push(
-                Finding::new(Severity::Fatal, &Problem::Silent { name: name.clone(), reason: reason.clone() })
+                Finding::new(Severity::Fatal, &ProxyProblem::Silent { name: name.clone(), reason: reason.clone() })
                     .with_command(format!("dmctl offline-member --proxy --name {}", shell_word(name))),
             ),
         }
@@ -65,7 +65,7 @@ pub async fn review_proxies(
         let name =
             |it: &ClientSession| format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection);
         let sessions = short_list(sessions.into_iter().map(name));
-        Finding::new(obstacle.severity(), &Problem::Sessions { obstacle, sessions })
+        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions })
     }));
     let names = short_list(proxies.iter().map(|(name, _)| name));
     let mut summary = format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
@@ -77,17 +77,17 @@ pub async fn review_proxies(
 }
 
 /// What rules proxies out, whatever their sessions do.
-fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item = Problem> {
+fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item = ProxyProblem> {
     let (merged, single): (Vec<_>, Vec<_>) = inventory.tables.values().partition(|it| it.shards.len() > 1);
     let routes = single.iter().flat_map(|table| table.shards.iter().map(|shard| (&shard.name, &table.name)));
     let renamed = routes.filter(|(from, to)| inventory.key(from) != inventory.key(to));
     let renamed = short_list(renamed.map(|(from, to)| format!("{from} to {to}")));
     let merged = short_list(merged.iter().map(|it| &it.name));
     [
-        (migration.sources.len() > 1).then_some(Problem::SeveralSources),
-        (!merged.is_empty()).then_some(Problem::Merged { tables: merged }),
-        (!renamed.is_empty()).then_some(Problem::Renamed { tables: renamed }),
-        (migration.options.block == Some(BlockKind::External)).then_some(Problem::Unblocked),
+        (migration.sources.len() > 1).then_some(ProxyProblem::SeveralSources),
+        (!merged.is_empty()).then_some(ProxyProblem::Merged { tables: merged }),
+        (!renamed.is_empty()).then_some(ProxyProblem::Renamed { tables: renamed }),
+        (migration.options.block == Some(BlockKind::External)).then_some(ProxyProblem::Unblocked),
     ]
     .into_iter()
     .flatten()

@@ -6,7 +6,7 @@ use dm_config::db::DbConfig;
 use dm_cutover_machine::checklist::{Item, Severity, Topic};
 use dm_cutover_rules::{
     Dialects,
-    schema::{self, Difference, Shard, ShownTable},
+    schema::{self, SchemaDifference, Shard, ShownTable},
     script::Section,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
@@ -20,7 +20,7 @@ use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
 
 use crate::{
     Inventory, InventoryTable, Migration, Result, TargetTable,
-    checklist::{dialects, is_way_back, problem::Problem, script_command},
+    checklist::{dialects, is_way_back, problem::ChecklistProblem, script_command},
 };
 
 /// With more tables to repair, they share one finding, and the fix is the script.
@@ -70,7 +70,8 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         for parent in target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it))) {
             children.entry(parent).or_default().insert(&table.name);
         }
-        let describe = |found: &[Difference]| format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)));
+        let describe =
+            |found: &[SchemaDifference]| format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)));
         let sql = schema::repair(&table.name, &found);
         let (fixed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
         repairs.extend(sql.map(|sql| Section { title: describe(&fixed), statements: vec![sql], refusal: None }));
@@ -87,26 +88,26 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     }
     let mut findings = Vec::new();
     let separate = |it: &Section| {
-        Problem::Schema { differences: it.title.clone() }
+        ChecklistProblem::Schema { differences: it.title.clone() }
             .blocks_until(&migration.target_address(), [format!("{};", it.statements.concat())])
     };
     findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
         let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
-        findings = vec![Problem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
+        findings = vec![ChecklistProblem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
     }
     if !others.is_empty() {
-        findings.push(Problem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }.blocks([]));
+        findings.push(ChecklistProblem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }.blocks([]));
     }
     repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
     if !unparsed.is_empty() {
-        findings.push(Problem::UnparsedTables { tables: short_list(unparsed) }.finding(Severity::NotChecked));
+        findings.push(ChecklistProblem::UnparsedTables { tables: short_list(unparsed) }.finding(Severity::NotChecked));
     }
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
-        Problem::OtherCollation { from, to, columns: short_list(columns) }.finding(Severity::Warning)
+        ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }.finding(Severity::Warning)
     }));
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
-        Problem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
+        ChecklistProblem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
     }));
     let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
     Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
@@ -138,7 +139,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// `None` if a source table cannot be parsed.
-    fn differences(&mut self, table: &TargetTable, target: &ShownTable) -> Option<Vec<Difference>> {
+    fn differences(&mut self, table: &TargetTable, target: &ShownTable) -> Option<Vec<SchemaDifference>> {
         let shards = self.shards(table, Translation::Skipped)?;
         for (column, (from, to)) in shards.iter().flat_map(|it| it.table.collations(target)) {
             // A column that no longer ignores case is a difference, and blocks.
@@ -161,7 +162,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// On the way back the target has the original table: how that differs from its own translation.
-    fn of_round_trip(&self, table: &TargetTable, target: &ShownTable) -> Option<Vec<Difference>> {
+    fn of_round_trip(&self, table: &TargetTable, target: &ShownTable) -> Option<Vec<SchemaDifference>> {
         let (back, dialects) = self.sources.first()?;
         let forward = Translator::new(self.target.clone(), back.servers.source.clone(), CollationPolicy::Loose);
         let (translated, _) = forward.translate_create(table.create_sql.as_ref()?, &table.name.schema).ok()?;

@@ -6,13 +6,13 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Item, Severity, Topic};
-use dm_cutover_rules::settings::{Difference, Settings, Usage};
+use dm_cutover_rules::settings::{SettingDifference, Settings, Usage};
 use dm_model::Product;
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Inventory, Migration, Result,
-    checklist::{is_way_back, problem::Problem},
+    checklist::{is_way_back, problem::ChecklistProblem},
 };
 
 /// Offsets are compared weekly for a year, because zones begin their daylight saving time in different weeks.
@@ -35,7 +35,7 @@ pub(crate) async fn review(
         is_merged: migration.sources.len() > 1,
         is_way_back: is_way_back(migration),
     };
-    let mut differences: Vec<Difference> = Vec::new();
+    let mut differences: Vec<SettingDifference> = Vec::new();
     for source in &migration.sources {
         let settings = read(&mut source.connect().await?, now_seconds).await?;
         for difference in settings.differences(&target, &usage) {
@@ -46,13 +46,13 @@ pub(crate) async fn review(
     }
     // A difference that was accepted for the cutover must not stand in the way of going back.
     let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
-    let finding = |Difference { text: difference, assignment }| match assignment {
-        Some(assignment) => Problem::Setting { difference }.with_sql(
+    let finding = |SettingDifference { text: difference, assignment }| match assignment {
+        Some(assignment) => ChecklistProblem::Setting { difference }.with_sql(
             severity,
             &migration.target_address(),
             [set_globally(server.facts(), &assignment)],
         ),
-        None => Problem::SettingBeyondReach { difference }.finding(severity),
+        None => ChecklistProblem::SettingBeyondReach { difference }.finding(severity),
     };
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of new sessions.";
     Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).collect()))

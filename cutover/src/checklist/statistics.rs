@@ -22,7 +22,7 @@ use crate::{
     Inventory, Migration, Result,
     checklist::{
         definitions::unless_denied,
-        problem::{self, Problem},
+        problem::{self, ChecklistProblem},
     },
 };
 
@@ -37,7 +37,8 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let databases = Databases::named(denied.iter().map(|table| &table.schema));
         let grants = target.grants().await?.statements_for(&[Duty::AnalyzeTables], &databases);
         findings.push(
-            Problem::MayNotAnalyze { tables: short_list(&denied) }.blocks_until(&migration.target_address(), grants),
+            ChecklistProblem::MayNotAnalyze { tables: short_list(&denied) }
+                .blocks_until(&migration.target_address(), grants),
         );
     }
     let summary = match (allowed.len(), denied.len()) {
@@ -69,7 +70,7 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
         match reason {
             None => {}
             Some(_) if migration.options.accepted.contains(&Topic::Statistics) => break,
-            Some(reason) => return Err(Problem::NotAnalyzed { table, reason }.into()),
+            Some(reason) => return Err(ChecklistProblem::NotAnalyzed { table, reason }.into()),
         }
     }
     Ok(())

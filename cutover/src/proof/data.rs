@@ -21,7 +21,7 @@ use crate::{
         TaskStatus,
         goal::{Goal, Proof, not_validated},
         lag,
-        problem::{Problem, list},
+        problem::{ProofProblem, list},
         results, spot_check,
     },
 };
@@ -65,7 +65,7 @@ pub async fn check(
         // The validator has not listed these tables yet, or has discarded their results a moment ago.
         let missing = list(&compared.pending);
         let severity = if effort == Effort::Stored { Severity::Pending } else { Severity::Fatal };
-        findings.extend(missing.map(|tables| Problem::Incomplete { tables }.to_finding(severity)));
+        findings.extend(missing.map(|tables| ProofProblem::Incomplete { tables }.to_finding(severity)));
     }
     if findings.is_empty() && !migration.options.recompares {
         let patience = match effort {
@@ -81,7 +81,7 @@ pub async fn check(
         );
         let (names, is_confirmed) = Box::pin(found).await?;
         let severity = if is_confirmed || effort == Effort::Compare { Severity::Fatal } else { Severity::Pending };
-        let emptied = list(names).map(|tables| Problem::Emptied { tables }.to_finding(severity));
+        let emptied = list(names).map(|tables| ProofProblem::Emptied { tables }.to_finding(severity));
         findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
     }
     findings.extend(results::findings(migration, &compared, &proof.validators));
@@ -136,8 +136,8 @@ async fn unfinished(
             problems.extend(missing.map(|missing| not_validated(source.id(), validator, missing)));
         }
     }
-    let finding = |problem: &Problem| {
-        if let Problem::Paused { .. } = problem {
+    let finding = |problem: &ProofProblem| {
+        if let ProofProblem::Paused { .. } = problem {
             let resume = format!("dmctl resume-task {}", shell_word(migration.task.as_str()));
             return problem.to_finding(Severity::Fatal).with_command(resume);
         }
@@ -147,7 +147,7 @@ async fn unfinished(
 }
 
 /// Why another writer to the target would have gone unnoticed, if there are results that it would have outdated.
-fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<Problem> {
+fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<ProofProblem> {
     let oldest = statuses.iter().filter_map(|it| it.oldest_comparison).min()?;
     let of_validator = statuses.iter().find_map(|status| match status.target_watch {
         TargetWatch::NoBinlog => Some("it writes no binlog, or filters it by database".to_owned()),
@@ -160,7 +160,7 @@ fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<Problem> {
         Some(format!("tables are not transactional ({})", list(exempt.map(|it| &it.name))?))
     })?;
     let age = SignedDuration::from_secs(clock::wall().0.saturating_sub(oldest.0).max(0) / 1000);
-    Some(Problem::Unwatched { reason, age })
+    Some(ProofProblem::Unwatched { reason, age })
 }
 
 /// The data that only one side has, although the tables count as equal.
@@ -179,16 +179,16 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in source {}", source.id())));
     }
     let problems = [
-        list(duplicates).map(|tables| Problem::Duplicates { tables }),
-        list(&inventory.ignored_columns).map(|columns| Problem::IgnoredColumns { columns }),
-        list(&inventory.foreign_tables).map(|tables| Problem::ForeignTables { tables }),
-        list(&inventory.tool_tables).map(|tables| Problem::ToolTables { tables }),
+        list(duplicates).map(|tables| ProofProblem::Duplicates { tables }),
+        list(&inventory.ignored_columns).map(|columns| ProofProblem::IgnoredColumns { columns }),
+        list(&inventory.foreign_tables).map(|tables| ProofProblem::ForeignTables { tables }),
+        list(&inventory.tool_tables).map(|tables| ProofProblem::ToolTables { tables }),
     ];
     // An entry outlives its table. As in validation, it applies to every spelling of the name.
     let fold = |name: &TableName| name.to_string().to_lowercase();
     let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
     kept.retain(|name, _| migrated.contains(&fold(name)));
-    let kept_rows = list(kept.keys()).map(|tables| Problem::KeptRows { tables }.to_finding(Severity::Warning));
+    let kept_rows = list(kept.keys()).map(|tables| ProofProblem::KeptRows { tables }.to_finding(Severity::Warning));
     let kept_rows = kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
     Ok(problems.iter().flatten().map(|it| it.to_finding(Severity::Warning)).chain(kept_rows).collect())
 }

@@ -18,7 +18,7 @@ use crate::{
         counters::Counters,
         goal::{Goal, Proof, not_validated},
         lag,
-        problem::Problem,
+        problem::ProofProblem,
         results,
         validator::{End, has_validated},
     },
@@ -87,7 +87,7 @@ impl Drain {
         let mut ordered = Vec::new();
         for source in &migration.sources {
             let unmarked =
-                || Problem::Behind { id: source.id().clone(), missing: "its binlog's end is not known".into() };
+                || ProofProblem::Behind { id: source.id().clone(), missing: "its binlog's end is not known".into() };
             ordered.push(ends.get(source.id()).ok_or_else(unmarked)?.clone());
         }
         let proof = &mut self.proof;
@@ -146,6 +146,6 @@ async fn require_equal(proof: &mut Proof, migration: &Migration, inventory: &Inv
     Failure::unless_empty(findings)
 }
 
-fn require_none(problems: &[Problem]) -> Result<()> {
+fn require_none(problems: &[ProofProblem]) -> Result<()> {
     Failure::unless_empty(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
 }

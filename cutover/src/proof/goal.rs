@@ -13,7 +13,7 @@ use crate::{
     Migration, Result,
     proof::{
         TaskStatus, lag,
-        problem::{Problem, list},
+        problem::{ProofProblem, list},
         urgency::URGENT_FOR,
         validator::{End, Validator, missing_changes},
     },
@@ -70,7 +70,7 @@ impl Proof {
         cluster: &impl TaskStatus,
         ends: &[End],
         goal: Goal,
-    ) -> Result<Vec<Problem>> {
+    ) -> Result<Vec<ProofProblem>> {
         let target_end = if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
         let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
         let (began, mut advanced_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
@@ -100,13 +100,13 @@ impl Proof {
                 Some(_) if is_late && goal == Goal::Validated => {
                     return Ok(self.name_open_transactions(migration, problems).await);
                 }
-                Some(_) if is_late || problems.iter().any(|it| matches!(it, Problem::Paused { .. })) => {
+                Some(_) if is_late || problems.iter().any(|it| matches!(it, ProofProblem::Paused { .. })) => {
                     return Ok(problems);
                 }
-                Some(Problem::Behind { id, missing }) => {
+                Some(ProofProblem::Behind { id, missing }) => {
                     migration.say(format!("replication of source {id} ({missing})"))
                 }
-                Some(Problem::NotValidated { id, missing }) => {
+                Some(ProofProblem::NotValidated { id, missing }) => {
                     migration.say(format!("validation of source {id} ({missing})"))
                 }
                 Some(_) | None => return Ok(problems),
@@ -129,10 +129,14 @@ impl Proof {
     }
 
     /// A changed row is not compared while a transaction has changed it again.
-    async fn name_open_transactions(&mut self, migration: &Migration, mut problems: Vec<Problem>) -> Vec<Problem> {
+    async fn name_open_transactions(
+        &mut self,
+        migration: &Migration,
+        mut problems: Vec<ProofProblem>,
+    ) -> Vec<ProofProblem> {
         for ((source, validator), server) in migration.sources.iter().zip(&self.validators).zip(&mut self.sources) {
             for problem in &mut problems {
-                if let Problem::NotValidated { id, missing } = problem
+                if let ProofProblem::NotValidated { id, missing } = problem
                     && id == source.id()
                     && validator.status.pending != ChangeCounts::default()
                     && let Some(open) = server.query::<u64>(WRITING_CONNECTIONS).await.ok().and_then(list)
@@ -146,11 +150,11 @@ impl Proof {
 }
 
 /// Adds the validator's own explanation to `missing`.
-pub(crate) fn not_validated(id: &dm_model::SourceId, validator: &Validator, missing: String) -> Problem {
+pub(crate) fn not_validated(id: &dm_model::SourceId, validator: &Validator, missing: String) -> ProofProblem {
     let missing = match (&validator.status.error, &validator.status.waiting) {
         (Some(error), _) => error.message.clone(),
         (None, Some(waiting)) => format!("{missing}; validation waits for {waiting}"),
         (None, None) => missing,
     };
-    Problem::NotValidated { id: id.clone(), missing }
+    ProofProblem::NotValidated { id: id.clone(), missing }
 }

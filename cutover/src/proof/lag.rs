@@ -14,7 +14,7 @@ use dm_validation::record::Replicated;
 
 use crate::{
     Source,
-    proof::{TaskStatus, problem::Problem},
+    proof::{TaskStatus, problem::ProofProblem},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,10 +28,10 @@ pub(crate) fn of(
     end: &Location,
     task: &pb::QueryStatusListResponse,
     replicated: Option<&Replicated>,
-) -> Option<Problem> {
+) -> Option<ProofProblem> {
     let id = source.id().clone();
     let Some(subtask) = task.subtask_on(source.id().as_str()) else {
-        return Some(Problem::Behind { id, missing: format!("its status is not known ({})", task.msg) });
+        return Some(ProofProblem::Behind { id, missing: format!("its status is not known ({})", task.msg) });
     };
     let missing = match &subtask.status {
         _ if subtask.phase() == State::Finished => return None,
@@ -46,7 +46,7 @@ pub(crate) fn of(
         Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
     };
     let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
-    Some(if needs_operator { Problem::Paused { id, missing } } else { Problem::Behind { id, missing } })
+    Some(if needs_operator { ProofProblem::Paused { id, missing } } else { ProofProblem::Behind { id, missing } })
 }
 
 /// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does

@@ -11,7 +11,7 @@ use dm_model::{
 use jiff::SignedDuration;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Problem {
+pub(crate) enum ProofProblem {
     #[error("the target does not have everything from source {id}: {missing}")]
     Behind { id: SourceId, missing: String },
     #[error("the task is paused, and the target does not have everything from source {id}: {missing}")]
@@ -42,13 +42,13 @@ pub(crate) enum Problem {
     KeptRows { tables: String },
 }
 
-impl Problem {
+impl ProofProblem {
     pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
         Finding::new(severity, self)
     }
 }
 
-impl Coded for Problem {
+impl Coded for ProofProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag, also for single tables."),

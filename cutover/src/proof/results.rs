@@ -10,7 +10,7 @@ use dm_validation::record::{DifferenceState, TableState};
 use crate::{
     Inventory, Migration, Result,
     proof::{
-        problem::{Problem, list},
+        problem::{ProofProblem, list},
         validator::Validator,
     },
 };
@@ -85,12 +85,12 @@ pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[V
     let having = |result| tables.iter().filter(move |it| it.result() == result && !pending.contains(&it.table));
     let is_cut_over = validators.iter().any(|it| it.is_cut_over);
     let different = list(having(TableResult::Different).map(|it| &it.table)).map(|tables| {
-        let finding = Problem::Different { tables, is_cut_over }.to_finding(Severity::Fatal);
+        let finding = ProofProblem::Different { tables, is_cut_over }.to_finding(Severity::Fatal);
         let repair = format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
         if is_cut_over { finding } else { finding.with_command(repair) }
     });
     let incomplete = list(having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg)));
-    let incomplete = incomplete.map(|tables| Problem::Incomplete { tables }.to_finding(Severity::Blocks));
-    let no_tables = tables.is_empty().then(|| Problem::NoTables.to_finding(Severity::Fatal));
+    let incomplete = incomplete.map(|tables| ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks));
+    let no_tables = tables.is_empty().then(|| ProofProblem::NoTables.to_finding(Severity::Fatal));
     [no_tables, different, incomplete].into_iter().flatten().collect()
 }

@@ -8,7 +8,7 @@ use dm_validation::record::{Mode, OtherWriter, Replicated, Status, TableState, T
 
 use crate::{
     Migration, Result, Source,
-    proof::problem::{Problem, list},
+    proof::problem::{ProofProblem, list},
 };
 
 /// A table has a writer that does not stop if so many of its scans were followed by a write.
@@ -61,7 +61,7 @@ impl Validator {
         }
         (counts.n_pending, *n_outdated) = (n_pending, n_stale);
         let written = self.outdated_scans.iter().filter(|(_, scans)| scans.len() >= MAX_OUTDATED_SCANS);
-        list(written.map(|(table, _)| table)).map_or(Ok(()), |tables| Err(Problem::OtherWriter { tables }.into()))
+        list(written.map(|(table, _)| table)).map_or(Ok(()), |tables| Err(ProofProblem::OtherWriter { tables }.into()))
     }
 
     /// Replication's progress at some time after it had applied everything up to `end`.

@@ -26,7 +26,7 @@ use crate::{
     Failure, Inventory, Migration, Result, Source,
     reverse::{
         files,
-        problem::{Obstacle, Problem},
+        problem::{Obstacle, ReverseProblem},
         readiness::{self, Candidate, Privileges},
     },
 };
@@ -53,13 +53,13 @@ pub async fn plan(
     irreversible: &[String],
     key: Option<&SecretKey>,
 ) -> Result<WayBack> {
-    let refused = |problem: Problem| Ok(WayBack::refused(migration, vec![(problem, String::new())]));
+    let refused = |problem: ReverseProblem| Ok(WayBack::refused(migration, vec![(problem, String::new())]));
     let mut target = migration.connect_target().await?;
     if target.facts().is_tidb {
-        return refused(Problem::TiDb);
+        return refused(ReverseProblem::TiDb);
     }
     let [source] = migration.sources.as_slice() else {
-        return refused(Problem::SeveralSources { n_sources: migration.sources.len() });
+        return refused(ReverseProblem::SeveralSources { n_sources: migration.sources.len() });
     };
     if let Some(problem) = omission(source, inventory) {
         return refused(problem);
@@ -76,11 +76,11 @@ pub async fn plan(
 
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
         Ok(task) => task,
-        Err(reason) => return refused(Problem::Precheck { reason }),
+        Err(reason) => return refused(ReverseProblem::Precheck { reason }),
     };
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     if !irreversible.is_empty() {
-        obstacles.push((Problem::Irreversible { reasons: short_list_of_clauses(irreversible) }, String::new()));
+        obstacles.push((ReverseProblem::Irreversible { reasons: short_list_of_clauses(irreversible) }, String::new()));
     }
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
@@ -113,7 +113,7 @@ pub async fn check_late_start(
     key: Option<&SecretKey>,
 ) -> Result<()> {
     let [source] = migration.sources.as_slice() else {
-        return Err(Problem::SeveralSources { n_sources: migration.sources.len() }.into());
+        return Err(ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into());
     };
     let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
@@ -124,7 +124,7 @@ pub async fn check_late_start(
     if obstacles.is_empty() {
         // The precheck would notice it, too, but the task may have switched that off.
         if !readiness::has_binlog(&mut target, start).await? {
-            return Err(Problem::Purged { start: start.position.to_string() }.into());
+            return Err(ReverseProblem::Purged { start: start.position.to_string() }.into());
         }
         obstacles = Box::pin(candidate.precheck()).await?;
     }
@@ -140,11 +140,11 @@ impl WayBack {
         }
         let name = reverse_name(migration.task.as_str());
         let command = format!("dmctl stop-task {}", shell_word(&name));
-        Self::refused(migration, vec![(Problem::NameTaken { name }, command)])
+        Self::refused(migration, vec![(ReverseProblem::NameTaken { name }, command)])
     }
 
     fn refused(migration: &Migration, obstacles: Vec<Obstacle>) -> Self {
-        let severity = |problem: &Problem| match migration.options.reverse {
+        let severity = |problem: &ReverseProblem| match migration.options.reverse {
             Reverse::Never => None,
             Reverse::IfPossible if problem.is_inherent() => Some(Severity::Warning),
             Reverse::IfPossible => Some(Severity::Blocks),
@@ -163,7 +163,7 @@ impl WayBack {
 
 fn finding(severity: Severity, (problem, command): Obstacle) -> Finding {
     let mut finding = Finding::new(severity, &problem).with_command(command);
-    if let Problem::TargetSetting { advice, .. } = problem {
+    if let ReverseProblem::TargetSetting { advice, .. } = problem {
         finding.fix = format!("Change the target's setting, or add `--no-reverse`. {advice}");
     }
     finding
@@ -183,12 +183,12 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
 
 /// Why the target does not have all data of the migrated tables. A reverse task would apply its changes to other rows
 /// than the source has, and its repair would delete the only copy of the omitted ones.
-fn omission(source: &Source, inventory: &Inventory) -> Option<Problem> {
+fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
     if !source.is_replicated() {
-        return Some(Problem::CopyOnly);
+        return Some(ReverseProblem::CopyOnly);
     }
     if let Some(column) = inventory.ignored_columns.first() {
-        return Some(Problem::IgnoredColumns { column: column.clone() });
+        return Some(ReverseProblem::IgnoredColumns { column: column.clone() });
     }
     let has_copy_condition = source.config.mode.has_dump() && source.config.dump.row_condition().is_some();
     let mut tables = inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
@@ -200,7 +200,7 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<Problem> {
         let omission = RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
         omission.is_some_and(|it| it != RowOmission::RefusedEvent)
     });
-    filtered.map(|table| Problem::FilteredRows { table: table.clone() })
+    filtered.map(|table| ReverseProblem::FilteredRows { table: table.clone() })
 }
 
 async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {

@@ -8,10 +8,10 @@ use dm_model::{
 };
 
 /// A problem, and the commands that fix it.
-pub(crate) type Obstacle = (Problem, String);
+pub(crate) type Obstacle = (ReverseProblem, String);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub(crate) enum ReverseProblem {
     #[error("there is no reverse task, because DM cannot read changes from TiDB")]
     TiDb,
     #[error("there is no reverse task, because the task only copies")]
@@ -46,7 +46,7 @@ fn restricted(provider: Option<Provider>) -> String {
     provider.map(|provider| format!("; {provider} may deny some of them")).unwrap_or_default()
 }
 
-impl Problem {
+impl ReverseProblem {
     /// Whether this kind of migration never has a reverse task.
     pub(crate) fn is_inherent(&self) -> bool {
         match self {
@@ -68,7 +68,7 @@ impl Problem {
     }
 }
 
-impl Coded for Problem {
+impl Coded for ReverseProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::TiDb => {

@@ -16,7 +16,7 @@ use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
     Address, Inventory, Migration, Result, Source,
-    reverse::problem::{Obstacle, Problem},
+    reverse::problem::{Obstacle, ReverseProblem},
 };
 
 /// What the settings and the replication channels rule out.
@@ -28,7 +28,7 @@ pub(crate) async fn of_servers(
     let mut obstacles = of_binlog(target, &migration.target_address());
     // If the user may not read the replica status, the item Writers reports that.
     let is_replica = source.replica_channels().await?.is_some_and(|channels| !channels.is_empty());
-    obstacles.extend(is_replica.then(|| (Problem::Replica, String::new())));
+    obstacles.extend(is_replica.then(|| (ReverseProblem::Replica, String::new())));
     Ok(obstacles)
 }
 
@@ -42,7 +42,7 @@ pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Resu
 fn of_binlog(target: &ServerFacts, address: &Address) -> Vec<Obstacle> {
     let obstacle = |violation: Violation| {
         let Fix { advice, statement } = violation.fix(target.provider);
-        (Problem::TargetSetting { violation, advice }, address.script(statement))
+        (ReverseProblem::TargetSetting { violation, advice }, address.script(statement))
     };
     check::full_row_logging(target).into_iter().map(obstacle).collect()
 }
@@ -80,7 +80,11 @@ impl Privileges {
         duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
         let (writer, reader) = (source.grants().await?, target.grants().await?);
         let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
-            obstacle(Problem::Unprivileged { server: server.to_owned(), provider: facts.provider }, address, grants)
+            obstacle(
+                ReverseProblem::Unprivileged { server: server.to_owned(), provider: facts.provider },
+                address,
+                grants,
+            )
         };
         let for_task = [
             unprivileged("the source", &subtask.address(), source.facts(), writer.statements_for(&duties, &in_source)),
@@ -96,12 +100,12 @@ impl Privileges {
             later.extend(Duty::to_block_accounts(reader.platform()));
         }
         let for_going_back =
-            obstacle(Problem::UnprivilegedLater, &target_address, reader.statements_for(&later, &in_target));
+            obstacle(ReverseProblem::UnprivilegedLater, &target_address, reader.statements_for(&later, &in_target));
         Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }
 
-fn obstacle(problem: Problem, server: &Address, grants: Vec<String>) -> Option<Obstacle> {
+fn obstacle(problem: ReverseProblem, server: &Address, grants: Vec<String>) -> Option<Obstacle> {
     (!grants.is_empty()).then(|| (problem, server.script(grants)))
 }
 
@@ -112,11 +116,15 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    pub(crate) fn parse(task: &str, source: &str, key: Option<&SecretKey>) -> std::result::Result<Self, Problem> {
+    pub(crate) fn parse(
+        task: &str,
+        source: &str,
+        key: Option<&SecretKey>,
+    ) -> std::result::Result<Self, ReverseProblem> {
         let parsed = TaskConfig::parse(task).and_then(|(task, _)| {
             Ok(Self { subtask: SubtaskConfig::resolve(&task, &SourceConfig::parse(source)?.0, key)?, task })
         });
-        parsed.map_err(|error| Problem::Precheck { reason: Chain(&error).to_string() })
+        parsed.map_err(|error| ReverseProblem::Precheck { reason: Chain(&error).to_string() })
     }
 
     /// The failures, except for the source's triggers, which the cutover drops.
@@ -127,7 +135,7 @@ impl Candidate {
         let result = result.map_err(|unreachable| unreachable.error)?;
         let findings = result.checks().iter().flat_map(|check| &check.findings);
         let failures = findings.filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
-        Ok(failures.map(|it| (Problem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
+        Ok(failures.map(|it| (ReverseProblem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
     }
 }
 

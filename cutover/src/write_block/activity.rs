@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use dm_cutover_rules::writers::{Session, Transaction};
+use dm_cutover_rules::writers::{ServerSession, Transaction};
 use dm_mysql::{inspector::Inspector, replica_status};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     Migration, Result, Source,
     write_block::{
-        problem::Problem,
+        problem::BlockProblem,
         query::{rows, rows_if_allowed},
     },
 };
@@ -21,21 +21,29 @@ pub(crate) const QUIET_POLL: Duration = Duration::from_millis(50);
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 
 /// All sessions but this one. Without PROCESS, only those of the same user.
-pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Session>> {
+pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<ServerSession>> {
     let own_id = server.facts().connection_id;
     let session = |[id, user, host, schema, command, _, state, statement]: [String; 8]| {
-        Some(Session { id: id.parse().ok().filter(|id| *id != own_id)?, user, host, schema, command, state, statement })
+        Some(ServerSession {
+            id: id.parse().ok().filter(|id| *id != own_id)?,
+            user,
+            host,
+            schema,
+            command,
+            state,
+            statement,
+        })
     };
     Ok(rows(server, "SHOW PROCESSLIST").await?.into_iter().filter_map(session).collect())
 }
 
 /// Whether the session runs a statement. Inside a trigger or routine, the process list may show the definer as its user.
-pub(crate) fn may_show_definer(session: &Session) -> bool {
+pub(crate) fn may_show_definer(session: &ServerSession) -> bool {
     session.is_client() && session.command != "Sleep"
 }
 
 /// Gives each of `doubtful` the user that it shows between two statements, if it gets there within [`PATIENCE`].
-pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut Session>) -> dm_mysql::Result<()> {
+pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut ServerSession>) -> dm_mysql::Result<()> {
     let start = Instant::now();
     doubtful.retain(|it| may_show_definer(it));
     while !doubtful.is_empty() && start.elapsed() < PATIENCE {
@@ -85,15 +93,15 @@ pub(crate) async fn await_end(
     source: &Source,
     server: &mut Inspector,
     mut open: Vec<Transaction>,
-) -> Result<Option<Problem>> {
+) -> Result<Option<BlockProblem>> {
     let (start, id) = (Instant::now(), source.id());
     while let Some(first) = open.first() {
         let (what, problem) = match first.session {
             Some(connection) => (
                 format!("the open transaction of connection {connection}"),
-                Problem::Uncommitted { id: id.clone(), connection },
+                BlockProblem::Uncommitted { id: id.clone(), connection },
             ),
-            None => ("a prepared XA transaction".to_owned(), Problem::Prepared { id: id.clone() }),
+            None => ("a prepared XA transaction".to_owned(), BlockProblem::Prepared { id: id.clone() }),
         };
         if start.elapsed() >= PATIENCE {
             return Ok(Some(problem));
@@ -110,7 +118,7 @@ pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Re
     let start = Instant::now();
     // It shows its former state for a moment after it wakes.
     sleep(POLL).await;
-    while start.elapsed() < PATIENCE && sessions(server).await?.iter().any(Session::is_busy_scheduler) {
+    while start.elapsed() < PATIENCE && sessions(server).await?.iter().any(ServerSession::is_busy_scheduler) {
         sleep(POLL).await;
     }
     Ok(())

@@ -7,7 +7,7 @@ use dm_mysql::{inspector::Inspector, text::literal};
 
 use crate::{
     Result, Source,
-    write_block::{problem::Problem, query::rows},
+    write_block::{problem::BlockProblem, query::rows},
 };
 
 /// Events in one SHOW BINLOG EVENTS. Some servers let no transaction commit while it runs.
@@ -32,7 +32,7 @@ pub(crate) struct Write {
 
 impl Cursor {
     pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
-        let no_binlog = || Problem::Setting { id: source.id().clone(), violation: Violation::BinlogOff };
+        let no_binlog = || BlockProblem::Setting { id: source.id().clone(), violation: Violation::BinlogOff };
         let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
         Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default() })
     }
@@ -47,7 +47,7 @@ impl Cursor {
         &mut self,
         source: &Source,
         server: &mut Inspector,
-    ) -> dm_mysql::Result<std::result::Result<Option<Write>, Problem>> {
+    ) -> dm_mysql::Result<std::result::Result<Option<Write>, BlockProblem>> {
         let (from, end) = (self.location.position.clone(), server.binlog_end().await?.unwrap_or_default());
         let mut files = vec![from.file.clone()];
         if from.file != end.position.file && !end.is_empty() {
@@ -55,7 +55,7 @@ impl Cursor {
             files = files.into_iter().skip_while(|file| *file != from.file).collect();
         }
         if server.facts().server_uuid != self.server_uuid || files.is_empty() || !end.position.has_reached(&from) {
-            return Ok(Err(Problem::OtherBinlog { id: source.id().clone() }));
+            return Ok(Err(BlockProblem::OtherBinlog { id: source.id().clone() }));
         }
         let mut write = None;
         for file in files {

@@ -13,7 +13,7 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::{Restriction, WriteBlock},
 };
-use dm_cutover_rules::writers::{Session, Transaction};
+use dm_cutover_rules::writers::{ServerSession, Transaction};
 use dm_model::human::short_list;
 use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -24,7 +24,7 @@ use crate::{
         activity::{self, POLL, QUIET_POLL},
         binlog::{Cursor, Write},
         kill,
-        problem::Problem,
+        problem::BlockProblem,
         restriction::{Change, State, locked_accounts},
     },
 };
@@ -35,7 +35,7 @@ const GRACE: Duration = Duration::from_millis(30);
 const LOGIN_LIMIT: Duration = Duration::from_millis(100);
 
 /// The killed sessions by ID.
-type Killed = BTreeMap<u64, Session>;
+type Killed = BTreeMap<u64, ServerSession>;
 
 struct Imposition<'a> {
     migration: &'a Migration,
@@ -84,7 +84,7 @@ pub async fn impose(
     if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
         return Err(problem.into());
     }
-    let bypassed = Problem::Bypassed { id: source.id().clone(), sessions: short_list(killed.values()) };
+    let bypassed = BlockProblem::Bypassed { id: source.id().clone(), sessions: short_list(killed.values()) };
     Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 
@@ -171,7 +171,7 @@ impl Imposition<'_> {
     }
 
     /// If the application shares DM's user, its sessions are told from DM's by their uncommitted changes.
-    fn must_end(&self, session: &Session, transaction: Option<&Transaction>) -> bool {
+    fn must_end(&self, session: &ServerSession, transaction: Option<&Transaction>) -> bool {
         if self.held.is_some_and(|held| held.contains(&session.id)) {
             return false;
         }
@@ -195,11 +195,11 @@ impl Imposition<'_> {
             let is_over = since.elapsed() >= quiet;
             // First, so that the look includes what a replica applies meanwhile.
             if is_over && let Some(lag) = server.replica_lag().await? {
-                return Err(Problem::Lagging { id: id.clone(), lag }.into());
+                return Err(BlockProblem::Lagging { id: id.clone(), lag }.into());
             }
             match cursor.look(self.source, server).await?? {
                 Some(Write { what, position }) if start.elapsed() >= quiet => {
-                    return Err(Problem::Written { id: id.clone(), what, position }.into());
+                    return Err(BlockProblem::Written { id: id.clone(), what, position }.into());
                 }
                 Some(_) => since = Instant::now(),
                 None if is_over => return Ok(()),
@@ -209,6 +209,6 @@ impl Imposition<'_> {
     }
 }
 
-fn transaction_of<'a>(session: &Session, transactions: &'a [Transaction]) -> Option<&'a Transaction> {
+fn transaction_of<'a>(session: &ServerSession, transactions: &'a [Transaction]) -> Option<&'a Transaction> {
     transactions.iter().find(|it| it.session == Some(session.id))
 }

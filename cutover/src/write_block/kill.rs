@@ -1,13 +1,13 @@
 //! Kills connections, many in one round trip.
 
 use dm_cutover_machine::checklist::{Finding, Severity};
-use dm_cutover_rules::writers::Session;
+use dm_cutover_rules::writers::ServerSession;
 use dm_model::{Provider, human::short_list};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Result, Source,
-    write_block::{activity, problem::Problem},
+    write_block::{activity, problem::BlockProblem},
 };
 
 const UNKNOWN_THREAD: u16 = 1094;
@@ -19,7 +19,7 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
         let sql = ids.iter().map(|id| statement(server.facts(), *id)).collect::<Vec<_>>().join(";");
         let Err(error) = server.execute(&sql).await else { break };
         if error.number() != Some(UNKNOWN_THREAD) {
-            return Err(Problem::refused("end the application's sessions")(error).into());
+            return Err(BlockProblem::refused("end the application's sessions")(error).into());
         }
         // The server has skipped the rest of the packet.
         let (n_before, alive) = (ids.len(), activity::sessions(server).await?);
@@ -33,9 +33,9 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
 }
 
 /// Reports sessions that pass the block, with the statements that end them.
-pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&Session]) -> Finding {
+pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&ServerSession]) -> Finding {
     let command = source.address().script(sessions.iter().map(|it| statement(server, it.id) + ";"));
-    Problem::Intruders { id: source.id().clone(), sessions: short_list(sessions) }
+    BlockProblem::Intruders { id: source.id().clone(), sessions: short_list(sessions) }
         .to_finding(Severity::Fatal)
         .with_command(command)
 }

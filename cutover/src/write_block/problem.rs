@@ -9,7 +9,7 @@ use dm_model::{
 use dm_mysql::replica_status::ReplicaLag;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub(crate) enum BlockProblem {
     #[error("somebody still writes to source {id}: {what} at {position}")]
     Written { id: SourceId, what: String, position: BinlogPosition },
     #[error("former source {id} was written to after the cutover: {what} at {position}")]
@@ -78,7 +78,7 @@ pub(crate) enum Problem {
     Restricted { server: String, privileges: String, provider: Provider },
 }
 
-impl Problem {
+impl BlockProblem {
     pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
         Finding::new(severity, self)
     }
@@ -88,7 +88,7 @@ impl Problem {
     }
 }
 
-impl Coded for Problem {
+impl Coded for BlockProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Written { .. } => {

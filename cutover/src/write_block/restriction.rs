@@ -15,7 +15,7 @@ use crate::{
     Result,
     write_block::{
         activity, grant_tables, kill,
-        problem::Problem,
+        problem::BlockProblem,
         query::{parse_account, quote_account, rows},
     },
 };
@@ -92,7 +92,7 @@ pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock, held: &B
         let is_planned = |account: &Account| block.restrictions.contains(&Restriction::LockedAccount(account.clone()));
         let accounts = short_list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
         if !accounts.is_empty() {
-            return Err(Problem::Readmitted { accounts }.into());
+            return Err(BlockProblem::Readmitted { accounts }.into());
         }
     }
     if state.is_super_read_only() || block.restrictions.contains(&Restriction::SuperReadOnly) {
@@ -141,7 +141,7 @@ impl State {
             ..Self::default()
         };
         if locked_accounts(restrictions).chain(writers).next().is_some() {
-            state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| Problem::Unprivileged {
+            state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| BlockProblem::Unprivileged {
                 server: format!("{}:{}", server.facts().hostname, server.facts().port),
                 privileges: "SELECT ON `mysql`.*".to_owned(),
                 purpose: "find locked accounts".to_owned(),
@@ -186,7 +186,7 @@ impl State {
     /// The accounts that `session` may have.
     pub(crate) fn accounts_of(
         &self,
-        session: &dm_cutover_rules::writers::Session,
+        session: &dm_cutover_rules::writers::ServerSession,
     ) -> impl Iterator<Item = &(Account, bool)> {
         session.candidates(&self.accounts, |(account, _)| account).into_iter()
     }
@@ -202,7 +202,7 @@ impl State {
         {
             if restrictions.contains(&variable) && self.needs(change, &variable) {
                 let sql = format!("SET GLOBAL {name} = {value}");
-                session.execute(&sql).await.map_err(Problem::refused("change `read_only`"))?;
+                session.execute(&sql).await.map_err(BlockProblem::refused("change `read_only`"))?;
             }
         }
         Ok(())
@@ -221,7 +221,7 @@ impl State {
         }
         let verb = if change == Change::Impose { "LOCK" } else { "UNLOCK" };
         let sql = format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", accounts.join(", "));
-        Ok(execute_unlogged(session, &[sql]).await.map_err(Problem::refused("change the lock of an account"))?)
+        Ok(execute_unlogged(session, &[sql]).await.map_err(BlockProblem::refused("change the lock of an account"))?)
     }
 
     /// The scheduler takes a due event from its queue, and then stores the status that it had there
@@ -258,7 +258,7 @@ impl State {
         }
         let outcome = execute_unlogged(session, &statements).await;
         let restored = session.execute("SET NAMES utf8mb4").await;
-        Ok(outcome.and(restored).map_err(Problem::refused("change the status of an event"))?)
+        Ok(outcome.and(restored).map_err(BlockProblem::refused("change the status of an event"))?)
     }
 }
 
@@ -290,7 +290,7 @@ async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_
 async fn restart_scheduler(session: &mut Inspector) -> Result<()> {
     if session.is_on("event_scheduler").await? {
         let sql = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON";
-        session.execute(sql).await.map_err(Problem::refused("restart the event scheduler"))?;
+        session.execute(sql).await.map_err(BlockProblem::refused("restart the event scheduler"))?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::{Restriction, WriteBlock},
 };
-use dm_cutover_rules::writers::{Class, Footprint, Session, Situation};
+use dm_cutover_rules::writers::{Class, Footprint, ServerSession, Situation};
 use dm_model::{human::short_list, server::check::Requirement};
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ use crate::{
         activity,
         census::{Census, connect_all},
         grant_tables,
-        problem::Problem,
+        problem::BlockProblem,
         restriction::{Change, State, locked_accounts},
         user::User,
     },
@@ -51,7 +51,7 @@ impl Survey {
         let [source] = &migration.sources[..] else { return Ok(None) };
         let mut sessions = activity::sessions(&mut source.connect().await?).await?;
         sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
-        let problem = Problem::Bypassing { id: source.id().clone(), sessions: short_list(&sessions) };
+        let problem = BlockProblem::Bypassing { id: source.id().clone(), sessions: short_list(&sessions) };
         Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
     }
 }
@@ -120,7 +120,8 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
     let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
     if migration.options.block != Some(BlockKind::External) {
         let names = short_list(migration.options.accounts.iter().filter(is_unknown));
-        findings.extend((!names.is_empty()).then(|| Problem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
+        findings
+            .extend((!names.is_empty()).then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
     }
     Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
 }
@@ -162,12 +163,13 @@ fn has_account(census: &Census, name: &str) -> bool {
 
 /// DM's own sessions have a default database only briefly, unless the server is also the target. So a session of DM's user
 /// counts only if it lasts.
-async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<Session>> {
-    let is_own = |it: &Session| {
+async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerSession>> {
+    let is_own = |it: &ServerSession| {
         it.uses(&census.footprint) && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
     };
     let mut sessions = activity::sessions(server).await?;
-    let is_application = |it: &Session| it.writers(census.logins()).iter().any(|it| it.class == Class::Application);
+    let is_application =
+        |it: &ServerSession| it.writers(census.logins()).iter().any(|it| it.class == Class::Application);
     let doubtful = sessions.iter_mut().filter(|it| it.uses(&census.footprint) && !is_application(it)).collect();
     activity::identify(server, doubtful).await?;
     if census.is_target {
@@ -184,10 +186,10 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<Session
 async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
     let id = || source.id().clone();
     let no_binlog = Requirement::Binlog.check(server.facts());
-    let mut problems = Vec::from_iter(no_binlog.map(|violation| Problem::Setting { id: id(), violation }));
+    let mut problems = Vec::from_iter(no_binlog.map(|violation| BlockProblem::Setting { id: id(), violation }));
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
-    problems.extend(stuck.map(|lag| Problem::Lagging { id: id(), lag }));
+    problems.extend(stuck.map(|lag| BlockProblem::Lagging { id: id(), lag }));
     let prepared = activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
     problems.extend(activity::await_end(migration, source, server, prepared).await?);
     Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())

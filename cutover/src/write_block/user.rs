@@ -12,7 +12,7 @@ use dm_mysql::{ServerFacts, inspector::Inspector};
 use crate::{
     Address,
     write_block::{
-        problem::Problem,
+        problem::BlockProblem,
         query::{parse_account, rows},
     },
 };
@@ -74,8 +74,8 @@ impl User {
     pub(crate) fn finding(&self, missing: &Missing, server: String, purpose: String) -> Option<Finding> {
         let privileges = (!missing.is_empty()).then(|| missing.to_string())?;
         Some(match self.facts.provider.filter(|_| missing.is_withheld_by_services()) {
-            Some(provider) => Problem::Restricted { server, privileges, provider }.to_finding(Severity::Fatal),
-            None => Problem::Unprivileged { server, privileges, purpose }
+            Some(provider) => BlockProblem::Restricted { server, privileges, provider }.to_finding(Severity::Fatal),
+            None => BlockProblem::Unprivileged { server, privileges, purpose }
                 .to_finding(Severity::Fatal)
                 .with_command(self.grant(missing)),
         })

@@ -12,7 +12,7 @@ use dm_cutover_machine::{
     plan::WriteBlock,
 };
 use dm_cutover_rules::{
-    writers::{Class, Login, Session},
+    writers::{Class, Login, ServerSession},
     writes::Scope as _,
 };
 use dm_model::{Location, SourceId};
@@ -27,7 +27,7 @@ use crate::{
         binlog::{Cursor, Write},
         census::{Census, connect_all},
         kill,
-        problem::Problem,
+        problem::BlockProblem,
         restriction::{Change, State, describe},
     },
 };
@@ -146,11 +146,11 @@ impl Post {
     async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
         let (id, mut server) = (source.id().clone(), self.take_connection(source).await?);
         let (Some(cursor), Some(census), Some(block)) = (&mut self.cursor, &self.census, block) else {
-            return Err(Problem::Lifted { id, restriction: "it was never imposed".to_owned() }.into());
+            return Err(BlockProblem::Lifted { id, restriction: "it was never imposed".to_owned() }.into());
         };
         let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
         if let Some(lifted) = block.restrictions.iter().find(|it| state.needs(Change::Impose, it)) {
-            return Err(Problem::Lifted { id, restriction: describe(lifted) }.into());
+            return Err(BlockProblem::Lifted { id, restriction: describe(lifted) }.into());
         }
         // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
         let mut open = activity::transactions(&mut server).await?;
@@ -164,16 +164,16 @@ impl Post {
             return Err(problem.into());
         }
         if block.kind != BlockKind::External {
-            let is_intruder = |it: &Session| !self.held.contains(&it.id) && passes(census, block, &state, it);
+            let is_intruder = |it: &ServerSession| !self.held.contains(&it.id) && passes(census, block, &state, it);
             require_no_intruder(source, &mut server, sessions, is_intruder).await?;
         } else if let Some(lag) = server.replica_lag().await? {
-            return Err(Problem::Lagging { id, lag }.into());
+            return Err(BlockProblem::Lagging { id, lag }.into());
         }
         // A write stays ahead of the cursor, so that a repeated call fails again.
         let marked = cursor.location.clone();
         if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
             cursor.location = marked;
-            return Err(Problem::Written { id, what, position }.into());
+            return Err(BlockProblem::Written { id, what, position }.into());
         }
         self.connection = Some(server);
         Ok(())
@@ -191,7 +191,7 @@ impl Post {
             Ok(Some(Write { what, position })) => {
                 // The caller may drop the look at all sources before it has this finding.
                 cursor.location = before;
-                Some(Problem::WrittenLate { id: source.id().clone(), what, position }.to_finding(Severity::Fatal))
+                Some(BlockProblem::WrittenLate { id: source.id().clone(), what, position }.to_finding(Severity::Fatal))
             }
             Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
         };
@@ -208,14 +208,14 @@ impl Post {
 }
 
 /// A session of an unknown account may. Where the source is also the target, DM's own sessions write to the target.
-fn may_write(census: &Census, session: &Session) -> bool {
+fn may_write(census: &Census, session: &ServerSession) -> bool {
     let logins = session.candidates(census.logins(), |it| &it.account);
     logins.is_empty() || logins.iter().any(|it| it.writes && !(census.is_target && it.class == Class::Own))
 }
 
 /// Whether the session could write to a migrated table, and either uses one or should have been ended. DM's own sessions
 /// cannot be told from an application's that shares its user; only transactions and the binlog reveal that one.
-fn passes(census: &Census, block: &WriteBlock, state: &State, session: &Session) -> bool {
+fn passes(census: &Census, block: &WriteBlock, state: &State, session: &ServerSession) -> bool {
     let is_stopped = |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
     let is_suspect = |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
     if session.is_orphan(census.logins(), &census.footprint) {
@@ -231,8 +231,8 @@ fn passes(census: &Census, block: &WriteBlock, state: &State, session: &Session)
 async fn require_no_intruder(
     source: &Source,
     server: &mut Inspector,
-    mut sessions: Vec<Session>,
-    is_intruder: impl Fn(&Session) -> bool,
+    mut sessions: Vec<ServerSession>,
+    is_intruder: impl Fn(&ServerSession) -> bool,
 ) -> Result<()> {
     let start = Instant::now();
     sessions.retain(is_intruder);

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use super::{
     completion,
     handover::{self, Checked, Prepared},
-    problem::Problem,
+    problem::DriverProblem,
     proxies,
     run::{self, Run},
     undo,
@@ -76,7 +76,7 @@ pub(super) async fn on_command_failed(
     command: TrafficCommand,
     reason: String,
 ) -> std::result::Result<(), Error> {
-    let finding = Finding::new(Severity::Fatal, &Problem::Command { command: command.as_str(), reason });
+    let finding = Finding::new(Severity::Fatal, &DriverProblem::Command { command: command.as_str(), reason });
     if command != TrafficCommand::Pause {
         context
             .cutovers

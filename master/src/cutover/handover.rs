@@ -23,7 +23,7 @@ use futures::future::try_join_all;
 use super::{
     evaluation::{Evaluation, LocalStatus, data, evaluate},
     primaries::Primaries,
-    problem::Problem,
+    problem::DriverProblem,
     proxies,
     run::{self, PART_BYTES, Run},
     session,
@@ -75,7 +75,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     let Evaluation { checklist, scripts, plan, programs, inventory, fingerprint, tables: _ } = evaluation;
     let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
     if n_bytes > MAX_STORED_BYTES {
-        return Err(Problem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
+        return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
     }
     for (name, text) in &scripts {
         run.store(&format!("{name}.sql"), text).await?;
@@ -102,7 +102,7 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Chec
     let files = run::files_of(run.context, &run.leading.cluster.local(), &migration.task)?;
     let texts = |it: &SubtaskFiles| (it.source_file.clone(), it.task_file.clone());
     if files.iter().map(texts).ne(record.subtasks.iter().map(texts)) {
-        return Err(Problem::Reconfigured.into());
+        return Err(DriverProblem::Reconfigured.into());
     }
     let primaries = Primaries::connect(run.context, &record.subtasks).await?;
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
@@ -133,7 +133,8 @@ impl Prepared {
         let (migration, held) = (&run.migration, self.held.as_ref());
         let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
             let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-            Box::pin(write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?, held)).await
+            Box::pin(write_block::impose(migration, source, session, block.ok_or(DriverProblem::Reconfigured)?, held))
+                .await
         });
         let bypassers: Vec<_> = try_join_all(blocks).await?.into_iter().flatten().collect();
         if !bypassers.is_empty() {
@@ -161,7 +162,7 @@ impl Prepared {
             tokio::try_join!(verified, Box::pin(reverse::target_position(&mut self.target)))?;
         self.primaries.confirm().await?;
         if cutover.starts_reverse() && target.is_none() {
-            return Err(Problem::Reconfigured.into());
+            return Err(DriverProblem::Reconfigured.into());
         }
         Ok(CommitPoint { sources: self.ends.clone(), target, target_timestamp })
     }

@@ -3,7 +3,7 @@
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Problem {
+pub(super) enum DriverProblem {
     #[error("cannot {action}: {reason}")]
     Task { action: &'static str, reason: String },
     #[error("the task or one of its sources was changed or stopped during the cutover")]
@@ -28,7 +28,7 @@ pub(super) enum Problem {
     SessionsClosed { sessions: String },
 }
 
-impl Coded for Problem {
+impl Coded for DriverProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Task { .. } => (60548, "Remove the cause; `dmctl query-status` may show more about it."),

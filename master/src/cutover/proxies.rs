@@ -20,7 +20,7 @@ use prost::bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::{problem::Problem, run::Run};
+use super::{problem::DriverProblem, run::Run};
 use crate::leader_state::{LeaderState, proxies::attached};
 
 /// How long after its limit the result of a hold may arrive.
@@ -52,7 +52,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
     for (proxy, census) in proxies.iter().zip(ask(run.leading, &run.migration, proxies).await?) {
         // One that was drained or restarted meanwhile no longer counts.
         if attached(&run.leading.cluster.local(), &run.migration.task).contains(proxy) {
-            census.map_err(|reason| Problem::ProxyUnprepared { name: proxy.name.clone(), reason })?;
+            census.map_err(|reason| DriverProblem::ProxyUnprepared { name: proxy.name.clone(), reason })?;
         }
     }
     Ok(proxies.iter().map(|it| it.instance_uuid.clone()).collect())
@@ -63,7 +63,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
 pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Result<(Event, BTreeSet<u64>)> {
     let mut obstacle = None;
     loop {
-        let hold = run.record().and_then(|it| it.cutover.hold()).ok_or(Problem::Reconfigured)?;
+        let hold = run.record().and_then(|it| it.cutover.hold()).ok_or(DriverProblem::Reconfigured)?;
         let (attempt, limit) =
             (hold.attempt, Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY));
         let mut missing = String::new();
@@ -74,7 +74,7 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
         let reason = match timeout(limit, stopped).await {
             Ok(Ok(Stopped { instances, connections, closed })) if instances.is_subset(&prepared) => {
                 if !closed.is_empty() {
-                    let closed = Problem::SessionsClosed { sessions: short_list_of_clauses(closed) };
+                    let closed = DriverProblem::SessionsClosed { sessions: short_list_of_clauses(closed) };
                     run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)])).await?;
                 }
                 return Ok((Event::Held { attempt, instances }, connections));
@@ -99,7 +99,9 @@ pub(super) async fn recall(run: &Run<'_>) -> Result<()> {
             "dm-proxy {names} to leave the target. If it is dead, run `dmctl offline-member --proxy --name NAME`"
         ));
     };
-    stopped(run, Order::Close, say).await.map_err(|reason| Problem::Task { action: "stop the proxies", reason })?;
+    stopped(run, Order::Close, say)
+        .await
+        .map_err(|reason| DriverProblem::Task { action: "stop the proxies", reason })?;
     Ok(())
 }
 

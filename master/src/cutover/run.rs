@@ -16,7 +16,7 @@ use dm_store::validation::{Setting, ValidationStore};
 use futures::future::try_join_all;
 use tokio::sync::watch;
 
-use super::problem::Problem;
+use super::problem::DriverProblem;
 use crate::{
     api::{self, ApiError, SourceOutcome},
     context::Context,
@@ -167,5 +167,7 @@ pub(super) fn succeeded(
     outcome: std::result::Result<Vec<SourceOutcome>, ApiError>,
 ) -> Result<()> {
     let outcome = outcome.and_then(api::task::lifecycle::require_success);
-    outcome.map_err(|error| Failure::from(Problem::Task { action, reason: dm_model::error::Chain(&error).to_string() }))
+    outcome.map_err(|error| {
+        Failure::from(DriverProblem::Task { action, reason: dm_model::error::Chain(&error).to_string() })
+    })
 }

@@ -17,7 +17,7 @@ use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_mysql::{inspector::Inspector, text::literal};
 use tokio::time::{Instant, sleep};
 
-use super::{problem::Problem, run::Run};
+use super::{problem::DriverProblem, run::Run};
 
 /// How long a killed statement may take to end.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Pro
 pub(super) async fn create_or_report(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
     let Err(failure) = create(run, session, program).await else { return Ok(()) };
     session.execute("DO 1").await?;
-    let refused = Problem::Refused { reason: failure.0.into_iter().map(|it| it.text).collect() };
+    let refused = DriverProblem::Refused { reason: failure.0.into_iter().map(|it| it.text).collect() };
     run.propose(Event::Found(vec![Finding::new(Severity::Blocks, &refused)])).await
 }
 
@@ -80,7 +80,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
             None if is_held => return Ok(session),
             None => {}
             Some(holder) if began.elapsed() > KILL_LIMIT => {
-                return Err(Problem::Unfenced { server: address, holder }.into());
+                return Err(DriverProblem::Unfenced { server: address, holder }.into());
             }
             Some(holder) => drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?),
         }

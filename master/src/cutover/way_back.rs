@@ -9,7 +9,7 @@ use dm_model::{SubtaskId, shell_word};
 use dm_state::{Rejection, record::CutoverRecord};
 use tokio::sync::watch;
 
-use super::{evaluation::LocalStatus, problem::Problem, run};
+use super::{evaluation::LocalStatus, problem::DriverProblem, run};
 use crate::{context::Context, leader::fence::config_of, leader_state::LeaderState};
 
 /// Checks that the reverse task can still start at the commit point.
@@ -51,7 +51,7 @@ pub(super) async fn possible_loss(
     }
     if !loss.is_target_alive {
         if *cause == Cause::Abandoned {
-            return Err(Problem::DeadTarget { target: record.target_address.clone() }.into());
+            return Err(DriverProblem::DeadTarget { target: record.target_address.clone() }.into());
         }
         lines.push("DM cannot block the target: keep the application away from it if it returns.".to_owned());
         return Ok(lines.join("\n"));

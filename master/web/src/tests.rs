@@ -9,7 +9,7 @@ use crate::{
     page::overview,
     status::{
         LastKnown, Task,
-        problem::{Problem, suggested},
+        problem::{TaskProblem, suggested},
     },
     ui::chart::{Chart, Measure},
     url::Url,
@@ -175,7 +175,7 @@ fn the_main_button_of_an_error_can_help() {
         let errors = vec![pb::ProcessError { message, workaround: workaround.into(), ..Default::default() }];
         let result = Some(pb::ProcessResult { errors, ..Default::default() });
         let status = response(vec![pb::SubTaskStatus { result, resumes_in_seconds: -1, ..running("t", 0) }]);
-        let problems = Problem::all(&Task::all(&status)[0]);
+        let problems = TaskProblem::all(&Task::all(&status)[0]);
         assert_eq!(problems[0].main_action().map(|it| it.verb.name), main, "{workaround}");
     }
 }

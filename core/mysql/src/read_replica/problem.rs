@@ -22,7 +22,7 @@ const NOT_READY: Code = Code::new(
 
 /// Each text continues "cannot read rows from the replica …:".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum ReplicaProblem {
     #[error("it is the primary itself")]
     IsPrimary,
     #[error("it and the primary must both be MariaDB, or both be MySQL with gtid_mode=ON, and both need a binlog")]
@@ -51,15 +51,15 @@ pub enum Problem {
     Reordered(String),
 }
 
-/// A [`Problem`] of one replica. It travels inside a [`crate::Error`].
+/// A [`ReplicaProblem`] of one replica. It travels inside a [`crate::Error`].
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read rows from the replica {address}: {problem}")]
-pub struct Refusal {
+pub struct UnusableReplica {
     pub(crate) address: String,
-    pub problem: Problem,
+    pub problem: ReplicaProblem,
 }
 
-impl Problem {
+impl ReplicaProblem {
     pub(crate) fn retry(&self) -> Retry {
         match self {
             // A table is also missing if it was dropped and created again during the check.
@@ -77,7 +77,7 @@ impl Problem {
     }
 }
 
-impl Coded for Refusal {
+impl Coded for UnusableReplica {
     fn code(&self) -> Code {
         if self.problem.retry() == Retry::Never { UNSUITABLE } else { NOT_READY }
     }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use dm_model::{Flavor, GtidSet, gtid::mariadb};
 
-use crate::{read_replica::Problem, replica_status::Channel};
+use crate::{read_replica::ReplicaProblem, replica_status::Channel};
 
 /// Reads the variables that [`of_settings`] needs.
 pub(crate) const SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES \
     WHERE Variable_name LIKE '%slave%' OR Variable_name LIKE '%replica%'";
 
-pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) -> Option<Problem> {
+pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) -> Option<ReplicaProblem> {
     let find = |name: &str| {
         variables.get_key_value(name).or_else(|| variables.get_key_value(&name.replace("replica_", "slave_")))
     };
@@ -25,29 +25,29 @@ pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) 
     }
     needs.into_iter().find_map(|(name, wanted, effect)| {
         let (name, _) = find(name).filter(|(_, value)| !value.is_empty() && !value.eq_ignore_ascii_case(wanted))?;
-        Some(Problem::Setting { effect, name: name.clone(), wanted })
+        Some(ReplicaProblem::Setting { effect, name: name.clone(), wanted })
     })
 }
 
 /// `channels` is `None` if the user may not list them.
-pub(crate) fn of_channels(channels: Option<&[Channel]>) -> Option<Problem> {
+pub(crate) fn of_channels(channels: Option<&[Channel]>) -> Option<ReplicaProblem> {
     let of_channel = |channel: &Channel| {
         (channel.filters.iter().find_map(|(name, value)| of_filter(name, value)))
-            .or((channel.delay_seconds > 0).then_some(Problem::Delayed { seconds: channel.delay_seconds }))
-            .or((!channel.is_running).then_some(Problem::Stopped))
+            .or((channel.delay_seconds > 0).then_some(ReplicaProblem::Delayed { seconds: channel.delay_seconds }))
+            .or((!channel.is_running).then_some(ReplicaProblem::Stopped))
     };
     match channels {
-        None => Some(Problem::Hidden),
-        Some([]) => Some(Problem::NoReplica),
+        None => Some(ReplicaProblem::Hidden),
+        Some([]) => Some(ReplicaProblem::NoReplica),
         Some(channels) => channels.iter().find_map(of_channel),
     }
 }
 
 /// Judges a filter column of the replica or binlog status. Managed services ignore tables of their own in system databases.
-pub(crate) fn of_filter(name: &str, value: &str) -> Option<Problem> {
+pub(crate) fn of_filter(name: &str, value: &str) -> Option<ReplicaProblem> {
     let is_system = |entry: &str| matches!(entry.split('.').next(), Some("mysql" | "sys" | "innodb_memcache"));
     let is_harmless = value.is_empty() || (name.ends_with("Ignore_Table") && value.split(',').all(is_system));
-    (!is_harmless).then(|| Problem::Filter { name: name.to_owned(), value: value.to_owned() })
+    (!is_harmless).then(|| ReplicaProblem::Filter { name: name.to_owned(), value: value.to_owned() })
 }
 
 /// Parses `gtid_executed`, `gtid_owned` (`uuid:5#thread`), `gtid_binlog_pos` or `gtid_binlog_state`.
@@ -71,13 +71,13 @@ pub(crate) fn parse_gtids(flavor: Flavor, text: &str) -> Option<GtidSet> {
 }
 
 /// `of_primary` must have been read after `of_replica`.
-pub(crate) fn of_history(of_replica: &GtidSet, of_primary: &GtidSet) -> Option<Problem> {
+pub(crate) fn of_history(of_replica: &GtidSet, of_primary: &GtidSet) -> Option<ReplicaProblem> {
     let own = if let (GtidSet::MariaDb(replica), GtidSet::MariaDb(primary)) = (of_replica, of_primary) {
         Vec::from_iter(replica.known().filter(|it| !primary.contains(it)).map(|it| it.to_string())).join(",")
     } else {
         of_replica.minus(of_primary).to_string()
     };
-    (!own.is_empty()).then_some(Problem::OwnTransactions(own))
+    (!own.is_empty()).then_some(ReplicaProblem::OwnTransactions(own))
 }
 
 #[cfg(test)]
@@ -116,7 +116,10 @@ mod tests {
     #[test]
     fn an_own_transaction_is_found_behind_later_ones_of_the_primary() {
         let set = |text| parse_gtids(Flavor::MariaDb, text).unwrap();
-        assert_eq!(of_history(&set("0-3-5,0-1-8"), &set("0-1-9")), Some(Problem::OwnTransactions("0-3-5".into())));
+        assert_eq!(
+            of_history(&set("0-3-5,0-1-8"), &set("0-1-9")),
+            Some(ReplicaProblem::OwnTransactions("0-3-5".into()))
+        );
         assert_eq!(of_history(&set("0-3-5,0-1-8"), &set("0-3-5,0-1-9")), None);
     }
 }

@@ -10,7 +10,7 @@ use dm_model::{
 };
 use dm_mysql::{
     inspector::Inspector,
-    read_replica::{Pair, Problem, Refusal},
+    read_replica::{Pair, ReplicaProblem, UnusableReplica},
 };
 
 use super::Findings;
@@ -23,8 +23,8 @@ pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Fi
     let mut findings = Vec::new();
     if let Err(error) = check(subtask, source, &mut findings).await {
         let fail = |text| Finding::fail(text).with_instruction("Fix the replica, or change or remove `read-replica`.");
-        findings.push(match error.downcast_ref::<Refusal>() {
-            Some(Refusal { problem: problem @ Problem::Behind { .. }, .. }) => {
+        findings.push(match error.downcast_ref::<UnusableReplica>() {
+            Some(UnusableReplica { problem: problem @ ReplicaProblem::Behind { .. }, .. }) => {
                 Finding::warn(format!("the read replica lags, and its tables were not checked: {problem}"))
             }
             Some(refusal) => fail(refusal.to_string()),

@@ -3,7 +3,7 @@
 use dm_ddl::table::{Column, DataType, DefaultValue, print};
 use dm_model::name::quote_identifier;
 
-use super::{Difference, Shard, ShownTable};
+use super::{SchemaDifference, Shard, ShownTable};
 use crate::tokens::Dialects;
 
 /// Whether the order of the columns counts. A merged table cannot have that of all its shards.
@@ -14,7 +14,7 @@ pub(super) enum Order {
 }
 
 /// The source's columns that the target lacks or defines differently.
-pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Difference> {
+pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<SchemaDifference> {
     let source = &shard.table.def;
     // The target's order of the source's columns, after the repairs so far.
     let mut positions: Vec<usize> =
@@ -41,20 +41,20 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Di
             Some(faults) if faults.is_empty() => continue,
             Some(faults) => (format!("has {name} {}", faults.join(" and ")), "MODIFY"),
         };
-        found.push(Difference { text, repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))) });
+        found.push(SchemaDifference { text, repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))) });
     }
     found
 }
 
 /// The target's own columns for which an INSERT must give a value.
-pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     let is_required =
         |it: &&Column| !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it);
     let added = target.def.columns.iter().filter(|it| shard.table.def.column(&it.name).is_none());
     let difference = |column: &Column| {
         let is_in_key = target.def.primary_key().is_some_and(|key| super::keys::uses(key, &column.name));
         let optional = print::column(&Column { nullable: true, ..column.clone() });
-        Difference {
+        SchemaDifference {
             text: format!("has a column {} that is NOT NULL and has no default", quote_identifier(&column.name)),
             repair: Vec::from_iter((!is_in_key).then(|| format!("MODIFY {optional}"))),
         }

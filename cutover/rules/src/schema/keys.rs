@@ -4,10 +4,10 @@
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
 use dm_model::name::quote_identifier;
 
-use super::{Difference, Shard, ShownTable, shown::Check};
+use super::{SchemaDifference, Shard, ShownTable, shown::Check};
 
 /// The source's keys and constraints that the target lacks.
-pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     let (source, translation) = (&shard.table, shard.translation.as_ref());
     let mut found = Vec::new();
     for index in source.def.indexes.iter().filter(|it| !has_index(shard, it, target)) {
@@ -15,27 +15,27 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
         let drop = target.def.index(&index.name).map(drop_index);
         let repair = sql.map(|sql| drop.into_iter().chain([format!("ADD {sql}")]).collect()).unwrap_or_default();
         let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
-        found.push(Difference { text, repair });
+        found.push(SchemaDifference { text, repair });
     }
     for key in source.def.foreign_keys.iter().filter(|it| find_foreign_key(shard, it, target).is_none()) {
         // One ALTER cannot drop and add a foreign key of the same name.
         let name = key.name.clone().filter(|name| target.def.foreign_key(name).is_none());
         let add = |key: &ForeignKey| format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }));
         let repair = Vec::from_iter(translation.and_then(|it| find_foreign_key(shard, key, it)).map(add));
-        found.push(Difference { text: format!("lacks {}", print::foreign_key(key)), repair });
+        found.push(SchemaDifference { text: format!("lacks {}", print::foreign_key(key)), repair });
     }
     for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
         let translated = translation.and_then(|it| find_check(shard, check, it));
         let is_free = |name: &&String| target.checks.iter().all(|it| it.name.as_ref() != Some(name));
         let name = check.name.as_ref().filter(is_free).map(|it| format!("CONSTRAINT {it} ")).unwrap_or_default();
         let repair = Vec::from_iter(translated.map(|it| format!("ADD {name}CHECK ({})", it.condition)));
-        found.push(Difference { text: format!("lacks CHECK ({})", check.condition), repair });
+        found.push(SchemaDifference { text: format!("lacks CHECK ({})", check.condition), repair });
     }
     found
 }
 
 /// The target's constraints that may refuse a row of the source's columns which the source accepts.
-pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     let source = &shard.table;
     let is_shared = |part: &IndexPart| match &part.on {
         IndexOn::Column(name) => source.def.column(name).is_some(),
@@ -55,7 +55,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
         (format!("CHECK ({})", check.condition), check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")))
     });
     let difference =
-        |(sql, drop)| Difference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
+        |(sql, drop)| SchemaDifference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
     unique.chain(foreign).chain(checks).map(difference).collect()
 }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use dm_cutover_machine::options::BlockKind;
 
-use super::{Class, Footprint, Login, Session};
+use super::{Class, Footprint, Login, ServerSession};
 
 /// A source before the block, and the operator's options.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
     pub footprint: &'a Footprint,
     pub logins: &'a [Login],
-    pub sessions: &'a [Session],
+    pub sessions: &'a [ServerSession],
     /// The databases outside the migration.
     pub others: &'a [String],
     /// `--accounts`.
@@ -30,9 +30,9 @@ pub struct Proposal<'a> {
     /// The unlocked accounts that can still write to migrated tables.
     pub passing: Vec<&'a Login>,
     /// The sessions that use migrated tables and can still write to them, each with its account.
-    pub intruders: Vec<(&'a Session, &'a Login)>,
+    pub intruders: Vec<(&'a ServerSession, &'a Login)>,
     /// The sessions of dropped accounts that use migrated tables and may still write to them.
-    pub orphans: Vec<&'a Session>,
+    pub orphans: Vec<&'a ServerSession>,
     /// The administrators among `passing`, unless `--accounts` has said who the application is.
     pub undecided: Vec<&'a Login>,
     /// `undecided` has a built-in account, and none of `writers` is connected. A write then points to that account.
@@ -45,7 +45,7 @@ pub struct Proposal<'a> {
 
 impl Proposal<'_> {
     /// Whether one of `sessions` belongs to [`writers`](Self::writers).
-    pub fn ends_any(&self, sessions: &[Session], logins: &[Login]) -> bool {
+    pub fn ends_any(&self, sessions: &[ServerSession], logins: &[Login]) -> bool {
         sessions
             .iter()
             .filter(|it| it.is_client())
@@ -76,7 +76,7 @@ impl<'a> Situation<'a> {
         };
         let active = || self.logins.iter().filter(|it| !it.is_locked && it.writes && it.class != Class::System);
         let has_application = self.logins.iter().any(|it| is_selected(it) && (!it.is_locked || self.is_named(it)));
-        let seen: Vec<(&Session, &Login)> = self.seen().collect();
+        let seen: Vec<(&ServerSession, &Login)> = self.seen().collect();
         let is_suspected = |login: &Login| {
             seen.iter().any(|(_, it)| it.account == login.account)
                 || (login.class == Class::Own && (self.is_named(login) || (login.writes && !has_application)))
@@ -112,7 +112,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The sessions that use migrated tables, each with the accounts by which it may write to them.
-    pub fn seen(&self) -> impl Iterator<Item = (&'a Session, &'a Login)> + use<'a> {
+    pub fn seen(&self) -> impl Iterator<Item = (&'a ServerSession, &'a Login)> + use<'a> {
         let Self { footprint, logins, sessions, .. } = *self;
         let clients = sessions.iter().filter(|it| it.is_client() && it.uses(footprint));
         clients.flat_map(|session| session.writers(logins).into_iter().map(move |login| (session, login)))
@@ -153,12 +153,12 @@ mod tests {
         }
     }
 
-    fn session(user: &str, schema: &str) -> Session {
+    fn session(user: &str, schema: &str) -> ServerSession {
         let (user, schema) = (user.to_owned(), schema.to_owned());
-        Session { user, schema, host: "localhost".into(), command: "Sleep".into(), ..Session::default() }
+        ServerSession { user, schema, host: "localhost".into(), command: "Sleep".into(), ..ServerSession::default() }
     }
 
-    fn situation<'a>(footprint: &'a Footprint, logins: &'a [Login], sessions: &'a [Session]) -> Situation<'a> {
+    fn situation<'a>(footprint: &'a Footprint, logins: &'a [Login], sessions: &'a [ServerSession]) -> Situation<'a> {
         Situation { footprint, logins, sessions, others: &[], named: &[], keeps_super_read_only: false }
     }
 
@@ -215,7 +215,8 @@ mod tests {
             let logins =
                 [Login { account, class, is_locked, writes, uses_others, passes_read_only, is_protected: false }];
             let schema = if is_seen { "shop" } else { "" }.to_owned();
-            let sessions = [Session { user: "u".into(), schema, command: "Sleep".into(), ..Session::default() }];
+            let sessions =
+                [ServerSession { user: "u".into(), schema, command: "Sleep".into(), ..ServerSession::default() }];
             let (named, others) = (Vec::from_iter(is_named.then(|| "u@%".to_owned())), ["crm".to_owned()]);
             let (footprint, logins, sessions, others, named) = (&footprint, &logins, &sessions, &others, &named);
             let situation = Situation { footprint, logins, sessions, others, named, keeps_super_read_only };

@@ -9,7 +9,7 @@ use super::{Class, Effect, Footprint, Login};
 
 /// A row of the process list. No `Debug`: the statement may contain row values.
 #[derive(Clone, Default)]
-pub struct Session {
+pub struct ServerSession {
     pub id: u64,
     pub user: String,
     /// A host name or address, with or without a port.
@@ -32,7 +32,7 @@ pub struct Transaction {
     pub is_prepared: bool,
 }
 
-impl Session {
+impl ServerSession {
     /// Whether the server has not determined its user yet.
     pub fn is_logging_in(&self) -> bool {
         self.user == "unauthenticated user"
@@ -100,7 +100,7 @@ impl Session {
     }
 }
 
-impl fmt::Display for Session {
+impl fmt::Display for ServerSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "connection {} of {} from {}", self.id, self.user, self.host)
     }
@@ -171,7 +171,7 @@ mod tests {
             let accounts = accounts.split(' ').filter_map(|it| it.split_once('@'));
             let accounts: Vec<_> =
                 accounts.map(|(user, host)| Account { user: user.into(), host: host.into() }).collect();
-            let session = Session { user: "app".into(), host: host.into(), ..Session::default() };
+            let session = ServerSession { user: "app".into(), host: host.into(), ..ServerSession::default() };
             let found: Vec<_> = session.candidates(&accounts, |it| it).iter().map(ToString::to_string).collect();
             assert_eq!(found.join(" "), expected, "{host}");
         }

@@ -13,7 +13,7 @@ use dm_mysql::ServerFacts;
 use super::{Restoration, user::User};
 use crate::{
     Inventory, Result, Source,
-    checklist::{definitions, problem::Problem},
+    checklist::{definitions, problem::ChecklistProblem},
 };
 
 pub(super) struct SourceObjects {
@@ -53,7 +53,7 @@ impl SourceObjects {
         let mut hidden = None;
         if !kinds.is_empty() {
             let names: Vec<String> = kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
-            let problem = Problem::Hidden { id: source.id().clone(), kinds: names.join(", ") };
+            let problem = ChecklistProblem::Hidden { id: source.id().clone(), kinds: names.join(", ") };
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
             hidden = Some(problem.blocks_until(&source.address(), user.grants.statements(&needs)));
         }

@@ -14,7 +14,7 @@ use dm_mysql::inspector::Inspector;
 use super::{is_passive, titles, user::User};
 use crate::{
     Inventory, Migration, Result,
-    checklist::{definitions, problem::Problem, script_command, settings::set_globally},
+    checklist::{definitions, problem::ChecklistProblem, script_command, settings::set_globally},
 };
 
 /// The errors for a table or function that does not exist.
@@ -91,24 +91,25 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         let objects = short_list_of_clauses(
             refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))),
         );
-        findings.push(Problem::Refused { objects }.blocks([]));
+        findings.push(ChecklistProblem::Refused { objects }.blocks([]));
     }
     if !orphaned.is_empty() {
         let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
-        let problem = Problem::MissingDefiner { definers, objects: titles(orphaned) };
+        let problem = ChecklistProblem::MissingDefiner { definers, objects: titles(orphaned) };
         findings.push(problem.blocks([script_command(migration, &["accounts"])]));
     }
     if !denied.is_empty() {
         findings.push(match target.facts().provider.filter(|_| needs.has_global()) {
-            Some(provider) => Problem::Restricted { objects: titles(denied), provider }.blocks([]),
-            None => Problem::Unprivileged { objects: titles(denied) }
+            Some(provider) => ChecklistProblem::Restricted { objects: titles(denied), provider }.blocks([]),
+            None => ChecklistProblem::Unprivileged { objects: titles(denied) }
                 .blocks_until(&migration.target_address(), user.grants.statements(&needs)),
         });
     }
     if !untrusted.is_empty() {
         let command = set_globally(target.facts(), "log_bin_trust_function_creators = ON");
         findings.push(
-            Problem::Untrusted { objects: titles(untrusted) }.blocks_until(&migration.target_address(), [command]),
+            ChecklistProblem::Untrusted { objects: titles(untrusted) }
+                .blocks_until(&migration.target_address(), [command]),
         );
     }
     Ok((creatable, findings))

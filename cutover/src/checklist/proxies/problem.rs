@@ -4,7 +4,7 @@ use dm_cutover_machine::checklist::Severity;
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Problem {
+pub(super) enum ProxyProblem {
     #[error("dm-proxy {name} has not reported its sessions: {reason}")]
     Silent { name: String, reason: String },
     #[error("the task has several sources, and dm-proxy moves sessions only from one server to another")]
@@ -71,7 +71,7 @@ impl Obstacle {
     }
 }
 
-impl Coded for Problem {
+impl Coded for ProxyProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Silent { .. } => (61904, "Start it again. Remove it only if it is gone for good."),

@@ -12,7 +12,7 @@ use crate::{
     Migration, Result, Source,
     write_block::{
         census::{Census, Event},
-        problem::Problem,
+        problem::BlockProblem,
         query::{parse_account, quote_account},
         user::User,
     },
@@ -64,14 +64,15 @@ impl Events {
             let statement = |it: &&Event| {
                 format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
             };
-            let problem = Problem::ForeignEvents { id: id(), events: short_list(writing.iter().map(|it| &it.name)) };
+            let problem =
+                BlockProblem::ForeignEvents { id: id(), events: short_list(writing.iter().map(|it| &it.name)) };
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
         this.duties.extend((!are_all).then_some(Duty::ListAllEvents));
         this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
         if !opaque.is_empty() {
-            let problem = Problem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
+            let problem = BlockProblem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
             this.findings.push(problem.to_finding(Severity::Blocks));
         }
         Ok(this)

@@ -7,13 +7,13 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::{Restriction, WriteBlock},
 };
-use dm_cutover_rules::writers::{Class, Login, Proposal, Session};
+use dm_cutover_rules::writers::{Class, Login, Proposal, ServerSession};
 use dm_model::{human::short_list, privilege::Duty};
 
 use super::Site;
 use crate::write_block::{
     kill,
-    problem::Problem,
+    problem::BlockProblem,
     restriction::{Change, describe, locked_accounts},
 };
 
@@ -58,7 +58,7 @@ impl<'a> BlockOption<'a> {
     }
 
     /// Whether `session` is the application's, and the block ends it.
-    pub(super) fn ends(&self, site: &Site<'_>, session: &Session) -> bool {
+    pub(super) fn ends(&self, site: &Site<'_>, session: &ServerSession) -> bool {
         let may_be_own = session.user == site.source.config.from.user && !session.uses(&site.census.footprint);
         !may_be_own && self.proposal.ends_any(std::slice::from_ref(session), site.census.logins())
     }
@@ -99,21 +99,21 @@ impl<'a> BlockOption<'a> {
     fn check_fitness(&mut self, site: &Site<'_>) {
         let (id, Proposal { intruders, orphans, passing, stops_nobody, .. }) =
             (|| site.source.id().clone(), &self.proposal);
-        let mut add = |problem: Problem| self.findings.push(problem.to_finding(Severity::Fatal));
+        let mut add = |problem: BlockProblem| self.findings.push(problem.to_finding(Severity::Fatal));
         if site.has_other_primary {
-            return add(Problem::Replica { id: id() });
+            return add(BlockProblem::Replica { id: id() });
         }
         if site.census.is_target && self.block.kind == BlockKind::Server {
-            add(Problem::IsTarget { id: id() });
+            add(BlockProblem::IsTarget { id: id() });
         }
         if !site.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
-            add(Problem::NoLocks { id: id(), accounts });
+            add(BlockProblem::NoLocks { id: id(), accounts });
         }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
         let shared = intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
-            add(Problem::SharedAccount { id: id(), account: login.account.to_string() });
+            add(BlockProblem::SharedAccount { id: id(), account: login.account.to_string() });
         }
         let mut sessions: Vec<_> =
             intruders.iter().filter(|(_, it)| it.class != Class::Own).map(|(it, _)| *it).collect();
@@ -122,7 +122,7 @@ impl<'a> BlockOption<'a> {
         if !sessions.is_empty() {
             self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
-            add(Problem::StopsNobody { id: id(), accounts: short_list(passing.iter().map(|it| &it.account)) });
+            add(BlockProblem::StopsNobody { id: id(), accounts: short_list(passing.iter().map(|it| &it.account)) });
         }
     }
 
@@ -133,13 +133,16 @@ impl<'a> BlockOption<'a> {
             || !site.state.is_read_only
             || locked_accounts(&self.block.restrictions).next().is_some();
         if is_new && !stopped_others.is_empty() && !site.migration.options.stops_others {
-            let problem =
-                Problem::StopsOthers { id: id(), kind: self.block.kind.as_str(), others: short_list(stopped_others) };
+            let problem = BlockProblem::StopsOthers {
+                id: id(),
+                kind: self.block.kind.as_str(),
+                others: short_list(stopped_others),
+            };
             self.findings.push(problem.to_finding(Severity::Fatal));
         }
         let accounts = short_list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
         if !accounts.is_empty() {
-            self.findings.push(Problem::Omitted { id: id(), accounts }.to_finding(Severity::Warning));
+            self.findings.push(BlockProblem::Omitted { id: id(), accounts }.to_finding(Severity::Warning));
         }
     }
 
@@ -150,7 +153,7 @@ impl<'a> BlockOption<'a> {
         duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
-            let hidden = |what| Problem::Hidden { id: source.clone(), what };
+            let hidden = |what| BlockProblem::Hidden { id: source.clone(), what };
             optional.push((vec![Duty::ListSessions], Severity::NotChecked, hidden("open transactions")));
             optional.push((site.events.duties.clone(), Severity::Blocks, hidden("all events and routines")));
         } else {
@@ -161,7 +164,7 @@ impl<'a> BlockOption<'a> {
             duties.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Duty::ActOnSystemUsers));
         }
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
-            optional.push((vec![Duty::SkipBinlog], Severity::Warning, Problem::Logged { id: source.clone() }));
+            optional.push((vec![Duty::SkipBinlog], Severity::Warning, BlockProblem::Logged { id: source.clone() }));
         }
         let purpose = format!("impose the block `{}`", kind.as_str());
         let mut missing = user.missing_for(restrictions, census.logins());
@@ -170,7 +173,7 @@ impl<'a> BlockOption<'a> {
             Some(finding) => self.findings.push(finding),
             // The server hides the accounts in spite of the privilege. Such a block would stop nobody.
             None if census.logins.is_none() && *kind != BlockKind::External => {
-                let problem = Problem::Hidden { id: source.clone(), what: "the grant tables" };
+                let problem = BlockProblem::Hidden { id: source.clone(), what: "the grant tables" };
                 self.findings.push(problem.to_finding(Severity::Fatal));
             }
             None => {}

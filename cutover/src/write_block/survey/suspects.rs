@@ -22,7 +22,7 @@ use crate::{
         activity::{self, QUIET_POLL},
         binlog::Cursor,
         census::Census,
-        problem::Problem,
+        problem::BlockProblem,
         query::rows,
     },
 };
@@ -79,8 +79,8 @@ impl Suspects {
         let finding = |Self { id, accounts, write }| {
             let accounts = short_list(accounts);
             let problem = match write {
-                Some(what) => Problem::Unexplained { id, what, accounts },
-                None => Problem::Administrators { id, accounts },
+                Some(what) => BlockProblem::Unexplained { id, what, accounts },
+                None => BlockProblem::Administrators { id, accounts },
             };
             problem.to_finding(Severity::Fatal).with_command(&commands)
         };

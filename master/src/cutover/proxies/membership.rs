@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::{
     context::Context,
-    cutover::{problem::Problem, run},
+    cutover::{problem::DriverProblem, run},
     error::Error,
     leader_state::{LeaderState, proxies::attached},
 };
@@ -81,7 +81,7 @@ pub(super) fn rejected(error: Error) -> Rejected {
     Rejected { message: error.text(), permanent, ..Rejected::default() }
 }
 
-fn refused(problem: Problem) -> Rejected {
+fn refused(problem: DriverProblem) -> Rejected {
     Rejected { message: Failure::from(problem).to_report().to_string(), permanent: true, ..Rejected::default() }
 }
 
@@ -97,10 +97,10 @@ fn servers(context: &Context, state: &State, tasks: [&TaskName; 2]) -> Result<Op
     let target =
         run::migration(context, task, &files, Options::default(), watch::Sender::default()).map_err(rejected)?.target;
     let [files] = <[_; 1]>::try_from(files)
-        .map_err(|all| refused(Problem::SeveralSources { task: task.to_string(), n_sources: all.len() }))?;
+        .map_err(|all| refused(DriverProblem::SeveralSources { task: task.to_string(), n_sources: all.len() }))?;
     let source = dm_config::SourceConfig::parse(files.source_file.as_str()).and_then(|it| it.0.database(None));
     if target.has_several_addresses() || source.is_ok_and(|it| it.has_several_addresses()) {
-        return Err(refused(Problem::SeveralAddresses { task: task.to_string() }));
+        return Err(refused(DriverProblem::SeveralAddresses { task: task.to_string() }));
     }
     Ok(Some(Direction { task: task.clone(), files, target_address: target.address() }))
 }

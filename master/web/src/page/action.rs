@@ -9,7 +9,7 @@ use crate::{
     format,
     frame::Frame,
     layout::{self, Kind},
-    status::{Task, problem::Problem},
+    status::{Task, problem::TaskProblem},
     ui::{self, Tone, form},
     url::Url,
 };
@@ -22,7 +22,7 @@ pub fn failed_statement(action: &Action, status: &pb::QueryStatusListResponse) -
     let is_same =
         |other: &Action| ["source", "binlog-pos"].iter().all(|it| action.has(it) && other.get(it) == action.get(it));
     let tasks = Task::all(status);
-    let problem = tasks.iter().flat_map(Problem::all).find(|problem| problem.actions.iter().any(is_same))?;
+    let problem = tasks.iter().flat_map(TaskProblem::all).find(|problem| problem.actions.iter().any(is_same))?;
     Some(Parts::of(&problem.error).statement.to_owned()).filter(|it| !it.is_empty())
 }
 

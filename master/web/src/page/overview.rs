@@ -12,7 +12,7 @@ use crate::{
     format,
     frame::Frame,
     layout::{self, Kind},
-    status::{Look, State, Task, problem::Problem},
+    status::{Look, State, Task, problem::TaskProblem},
     ui::{self, listing::Listing},
     url::Url,
 };
@@ -101,7 +101,7 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
     };
     let items = html! {
         @for task in urgent.iter().take(MAX_PROBLEMS) {
-            @if let Some(problem) = Problem::all(task).first() {
+            @if let Some(problem) = TaskProblem::all(task).first() {
                 @let parts = Parts::of(&problem.error);
                 div.urgent data-key=(task.name) data-problem=(problem.state.look().1) {
                     div { a.name href=(Url::task(task.name, "")) { (task.name) } (problem.state.badge()) }

@@ -31,7 +31,7 @@ static SUGGESTIBLE: [&Verb; 12] = [
 /// They show or remove the cause of an error, so they come first wherever its workaround names them.
 static PREFERRED: [&Verb; 3] = [&SHOW_ROW, &REPAIR, &REPLACE];
 
-pub(crate) struct Problem<'a> {
+pub(crate) struct TaskProblem<'a> {
     pub(crate) state: State,
     /// Empty for a problem of the whole task.
     pub(crate) source: &'a str,
@@ -43,7 +43,7 @@ pub(crate) struct Problem<'a> {
     pub(crate) retry_seconds: i64,
 }
 
-impl<'a> Problem<'a> {
+impl<'a> TaskProblem<'a> {
     /// The most urgent first.
     pub(crate) fn all(task: &Task<'a>) -> Vec<Self> {
         let mut all: Vec<Self> = task.subtasks.iter().flat_map(of_subtask).collect();
@@ -116,17 +116,18 @@ fn proposed_statements(workaround: &str) -> Option<String> {
     statements.contains(' ').then(|| statements.trim_end_matches(['.', ',']).to_owned())
 }
 
-fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
+fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
     let source = subtask.source.source.as_str();
     let scope = [("task", subtask.status.name.as_str()), ("source", source)];
     let retry_seconds = subtask.status.resumes_in_seconds;
     let state = if retry_seconds < 0 { State::Error } else { State::Retrying };
     let shards = || ("Show shards", Url::task(&subtask.status.name, "shards"));
-    let failed = |state, error: &pb::ProcessError, fallback| Problem {
+    let failed = |state, error: &pb::ProcessError, fallback| TaskProblem {
         link: error.workaround.contains("shard-ddl-lock").then(shards),
-        ..Problem::of_error(state, error.clone(), suggested(error, &scope, fallback))
+        ..TaskProblem::of_error(state, error.clone(), suggested(error, &scope, fallback))
     };
-    let errors = subtask.errors().iter().map(|error| Problem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
+    let errors =
+        subtask.errors().iter().map(|error| TaskProblem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
     let of_validation = subtask.validation_errors().iter().filter(|_| subtask.errors().is_empty());
     let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, None));
     let tables = subtask.detached().iter().filter_map(|table| {
@@ -140,34 +141,40 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
         let actions = suggested(&error, &[scope[0], scope[1], ("table", table.table.as_str())], Some(verb));
         let message = Parts::of(&error).message;
         error.message = error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
-        Some(Problem::of_error(State::TableStopped, error, actions))
+        Some(TaskProblem::of_error(State::TableStopped, error, actions))
     });
     let binlog = subtask.binlog_at_risk().map(|it| {
         let resume = (subtask.is_paused() && subtask.errors().is_empty()).then(|| Action::on_task(&RESUME, scope[0].1));
-        Problem { actions: Vec::from_iter(resume), ..Problem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice) }
+        TaskProblem {
+            actions: Vec::from_iter(resume),
+            ..TaskProblem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice)
+        }
     });
     let problems = errors.chain(binlog).chain(of_validation).chain(tables);
-    problems.chain(of_state(subtask)).map(|it| Problem { source, ..it }).collect()
+    problems.chain(of_state(subtask)).map(|it| TaskProblem { source, ..it }).collect()
 }
 
-fn of_state(subtask: &Subtask) -> Option<Problem<'static>> {
+fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
     let link = Some(("Show workers", Url::new("cluster")));
     if subtask.state == State::NoWorker {
         let advice = "Start a dm-worker, or cancel the drain of one. The task then continues from its checkpoint.";
-        return Some(Problem { link, ..Problem::new(State::NoWorker, "no worker runs this source".into(), advice) });
+        return Some(TaskProblem {
+            link,
+            ..TaskProblem::new(State::NoWorker, "no worker runs this source".into(), advice)
+        });
     }
     if subtask.state == State::Silent {
         let message =
             format!("worker {} has not reported for {}", subtask.source.worker, human::seconds(subtask.staleness()?));
         let advice = "Check its process and network. Another worker takes over when its session expires.";
-        return Some(Problem { link, ..Problem::new(State::Silent, message, advice) });
+        return Some(TaskProblem { link, ..TaskProblem::new(State::Silent, message, advice) });
     }
     let explanation = subtask.status.explanation.as_ref().filter(|_| subtask.state == State::Slow)?;
     let actions = Action::parse(&explanation.command).into_iter().collect();
-    Some(Problem { actions, ..Problem::new(State::Slow, explanation.summary.clone(), &explanation.advice) })
+    Some(TaskProblem { actions, ..TaskProblem::new(State::Slow, explanation.summary.clone(), &explanation.advice) })
 }
 
-fn differences(task: &Task) -> Option<Problem<'static>> {
+fn differences(task: &Task) -> Option<TaskProblem<'static>> {
     let (n_rows, n_tables) = (task.compared(|it| it.open_differences), task.compared(|it| it.different_tables));
     let (found, advice, verb, tab) = match (n_rows, n_tables) {
         (0, 0) => return None,
@@ -176,19 +183,19 @@ fn differences(task: &Task) -> Option<Problem<'static>> {
         }
         _ => (plural(n_tables, "whole table"), "Copy each of these tables again.", &COPY_TABLE, "tables"),
     };
-    Some(Problem {
+    Some(TaskProblem {
         actions: vec![Action::on_task(verb, task.name)],
         link: Some(("Show differences", Url::task(task.name, tab))),
-        ..Problem::new(State::Differences, format!("source and target differ in {found}"), advice)
+        ..TaskProblem::new(State::Differences, format!("source and target differ in {found}"), advice)
     })
 }
 
-fn shard_ddl(task: &Task) -> Option<Problem<'static>> {
+fn shard_ddl(task: &Task) -> Option<TaskProblem<'static>> {
     let table =
         task.subtasks.iter().flat_map(Subtask::detached).find(|it| it.state() == DetachedState::WaitingForLock)?;
     let message = format!("shards of {} wait at a DDL", table.target);
     let advice = "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
-    let mut problem = Problem::new(State::ShardDdl, message, advice);
+    let mut problem = TaskProblem::new(State::ShardDdl, message, advice);
     problem.error.raw_cause = table.reason.replace('`', "");
-    Some(Problem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })
+    Some(TaskProblem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })
 }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{Past, Setup, pipeline, stages, timeline};
 use crate::{
     frame::Frame,
-    status::{Look, State, Subtask, Task, problem::Problem},
+    status::{Look, State, Subtask, Task, problem::TaskProblem},
     ui,
     url::Url,
 };
@@ -18,7 +18,7 @@ const MAX_PROBLEMS: usize = 100;
 const MAX_EVENTS: usize = 6;
 
 pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
-    let (problems, events) = (Problem::all(task), timeline::events(past));
+    let (problems, events) = (TaskProblem::all(task), timeline::events(past));
     let (open, folded) = problems.split_at(problems.len().min(N_OPEN_PROBLEMS));
     let all_events = html! { a href=(Url::task(task.name, "timeline")) { "All events" } };
     html! {
@@ -42,7 +42,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     }
 }
 
-fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
+fn problem(frame: &Frame, problem: &TaskProblem, past: &Past) -> Markup {
     let (tone, state) = problem.state.look();
     let main = problem.main_action();
     let began =

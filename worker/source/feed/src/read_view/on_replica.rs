@@ -11,7 +11,7 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry};
 use dm_mysql::{
     Connector,
     inspector::Inspector,
-    read_replica::{Pair, Prefix, Problem},
+    read_replica::{Pair, Prefix, ReplicaProblem},
     text::literal,
 };
 use tracing::info;
@@ -59,7 +59,7 @@ pub(super) async fn try_open(
         }
         // The view must not contain what somebody has written to the replica during the wait.
         pair.check().await?;
-        gtids = location.gtid.ok_or_else(|| pair.refusal(Problem::NoGtids))?;
+        gtids = location.gtid.ok_or_else(|| pair.refusal(ReplicaProblem::NoGtids))?;
         let mut prefix = Prefix::new(&start, gtids.clone());
         Box::pin(read_binlog(&source.connector, &mut pair, start.position, &mut prefix)).await?;
         if let Some(location) = prefix.into_location() {
@@ -67,7 +67,7 @@ pub(super) async fn try_open(
             return Ok(Some(ReadView { readers, server: pair.primary.facts().server_uuid.clone(), location }));
         }
     }
-    Err(pair.refusal(Problem::Reordered(gtids.to_string())).into())
+    Err(pair.refusal(ReplicaProblem::Reordered(gtids.to_string())).into())
 }
 
 /// The end of the primary's binlog, as [`Prefix::new`] needs it.
@@ -82,7 +82,7 @@ async fn start(pair: &mut Pair<'_>) -> Result<Location, Error> {
 }
 
 async fn end(pair: &mut Pair<'_>) -> Result<BinlogPosition, Error> {
-    Ok(pair.primary.binlog_end().await?.ok_or_else(|| pair.refusal(Problem::NoGtids))?.position)
+    Ok(pair.primary.binlog_end().await?.ok_or_else(|| pair.refusal(ReplicaProblem::NoGtids))?.position)
 }
 
 /// Passes the primary's transactions from `start` to the current end of its binlog to `prefix`.
