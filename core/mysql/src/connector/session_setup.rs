@@ -68,14 +68,14 @@ pub(crate) fn statements(
     };
     let mut sets: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
+    // `max_join_size` protects against large queries by mistake, but we have to read whole tables. MariaDB also applies
+    // it to the SHOW VARIABLES with which a binlog stream identifies its server.
+    set("sql_big_selects", "1".to_owned());
+    // A global limit would silently truncate tables and catalog queries.
+    set("sql_select_limit", u64::MAX.to_string());
     if purpose == Purpose::Replication {
         // Under a rate limit, it can take many minutes until the reader has made room in the socket buffers.
         set("net_write_timeout", "3600".to_owned());
-    } else {
-        // `max_join_size` protects against large queries by mistake, but we have to read whole tables.
-        set("sql_big_selects", "1".to_owned());
-        // A global limit would silently truncate tables and catalog queries.
-        set("sql_select_limit", u64::MAX.to_string());
     }
     if writes {
         set("foreign_key_checks", "0".to_owned());
@@ -241,8 +241,17 @@ mod tests {
         assert!(optional_statements(Purpose::Applier, Product::TiDb)[0].ends_with("tidb_txn_mode = 'pessimistic'"));
         assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
-        let replication = statements(Purpose::Replication, Product::MySql, ForeignKeyChecks::Unchecked, &[].into());
-        assert_eq!(replication, ["SET NAMES utf8mb4", "SET SESSION net_write_timeout = 3600"]);
+        let replication = all(Purpose::Replication, "9.7.4", &[]);
+        assert!(replication.ends_with("SESSION net_write_timeout = 3600"), "{replication}");
+    }
+
+    #[test]
+    fn no_session_keeps_the_global_limits_on_queries() {
+        use Purpose::{Applier, Check, Replication, SourceRead, TargetWrite};
+        for purpose in [Check, SourceRead, Replication, Applier, TargetWrite] {
+            let sql = all(purpose, "10.11.19-MariaDB", &[]);
+            assert!(sql.contains("sql_big_selects = 1") && sql.contains("sql_select_limit = "), "{sql}");
+        }
     }
 
     #[test]
