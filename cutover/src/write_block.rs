@@ -38,7 +38,8 @@
 //!
 //! 1. It disables the events that write to migrated tables, and waits for those that are running. A killed event would
 //!    leave work undone that nothing repeats.
-//! 2. It locks the accounts, and sets `read_only` if the plan says so. From now on, a new session cannot write.
+//! 2. It locks the accounts. If the plan says so, it sets `read_only`, and `super_read_only` where the server has it.
+//!    From now on, a new session of the application cannot write.
 //! 3. It kills the application's sessions, after a short grace period for open transactions, and waits until they have
 //!    ended. KILL only marks a session, whose COMMIT may still succeed.
 //! 4. It fails if a prepared XA transaction remains, because that survives its session and can be committed by another.
@@ -58,9 +59,9 @@
 //!
 //! # Limits
 //!
-//! An administrator can still write to the former source after the commit point. The [`Watch`] reads the binlog for a
-//! while longer and reports such a write, but cannot prevent it. It does not see a write that bypasses the binlog.
-//! And `read_only`, unlike an account lock, does not survive a restart of the server.
+//! Unless `super_read_only` is on, an administrator can still write to the former source after the commit point. The
+//! [`Watch`] reads the binlog for a while longer and reports such a write, but cannot prevent it. It does not see a
+//! write that bypasses the binlog. And `read_only`, unlike an account lock, does not survive a restart of the server.
 //!
 //! The connections that a dm-proxy holds are not killed, because the proxy forwards nothing on them. They are spared by
 //! their connection IDs, so a client that bypasses the proxy with the same account is still stopped.

@@ -38,7 +38,7 @@ pub enum Error {
     #[error(transparent)]
     Database(#[from] dm_mysql::Error),
 
-    #[error("some error occurs in dm-master: no leader was elected within {waited_ms} ms")]
+    #[error("some error occurs in dm-master: no leader was elected within {}", dm_model::human::millis(*.waited_ms))]
     NoLeader { waited_ms: u64 },
     #[error(transparent)]
     Tls(#[from] dm_runtime::tls::TlsError),

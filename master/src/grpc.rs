@@ -130,8 +130,8 @@ impl ApiService {
     /// What this master knows by itself, when nobody else answers.
     fn stale(&self, since: dm_model::UnixMillis) -> StateView {
         let note = format!(
-            "no leader can be reached since {} ms ago: this is what {} knew then, it may be stale",
-            dm_runtime::clock::wall().0.saturating_sub(since.0),
+            "no leader can be reached since {} ago: this is what {} knew then, it may be stale",
+            dm_model::human::millis(dm_runtime::clock::wall().0.saturating_sub(since.0).max(0)),
             self.context.name
         );
         let leading = self.context.leading.borrow().clone();

@@ -146,7 +146,7 @@ impl Objects {
         }
         if let n_triggers @ 1.. = count(Kind::Trigger) {
             let pause_ms = (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
-            summary += &format!(" Triggers add about {pause_ms} ms to the pause.");
+            summary += &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
         }
         Item::new(Topic::Objects, summary, self.findings.clone())
     }

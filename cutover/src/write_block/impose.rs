@@ -189,7 +189,7 @@ impl Imposition<'_> {
         let (id, quiet_ms) = (self.source.id(), self.migration.options.quiet_ms);
         let (quiet, start) = (Duration::from_millis(quiet_ms), Instant::now());
         let (mut cursor, mut since) = (Cursor::at_end(self.source, server).await?, start);
-        self.migration.say(format!("{quiet_ms} ms without a write to source {id}"));
+        self.migration.say(format!("{} without a write to source {id}", dm_model::human::duration(quiet)));
         loop {
             sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;
             let is_over = since.elapsed() >= quiet;

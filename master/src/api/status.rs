@@ -9,7 +9,7 @@ pub(crate) mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{SourceId, SubtaskId, TaskName};
+use dm_model::{SourceId, SubtaskId, TaskName, human};
 use dm_proto::{pb, state::SILENCE_MS};
 use dm_shard::{DdlKind, LockView, Locks, Shard};
 use dm_state::{State, record::Subtask};
@@ -124,7 +124,8 @@ fn of_source(
         subtasks.into_iter().map(|subtask| subtask_status::of(state, subtask, statuses)).collect();
     let oldest_ms = response.sub_task_status.iter().map(|status| status.report_age_ms).max().unwrap_or(0);
     if let (Some(status), true) = (&response.source_status, oldest_ms > SILENCE_MS && response.msg.is_empty()) {
-        response.msg = format!("dm-worker {} is silent for {oldest_ms} ms: this is what it said then", status.worker);
+        let silence = human::millis(oldest_ms);
+        response.msg = format!("dm-worker {} has been silent for {silence}: this is its last report", status.worker);
     }
     response
 }

@@ -48,7 +48,8 @@
 //! a second time, and the window is also searched for changes of their parents.
 //!
 //! [`dm_validation::rule`] has these steps as data. A model beside it explores their interleavings with transactions
-//! and replication, and shows that no step can be omitted.
+//! and replication. It also shows that the rule raises false alarms without the uncommitted read, the wait, the second
+//! read or the window.
 //!
 //! # From one row to all rows
 //!

@@ -37,7 +37,7 @@ const BATCH_ROWS: usize = 50;
 /// A table's remaining rows are given up after this many passes that have finished none of them.
 const MAX_IDLE_PASSES: u32 = 5;
 const PASS_PAUSE: Duration = Duration::from_secs(1);
-/// Ends the note of a difference whose repair has committed.
+/// Ends the note of a difference whose repair has committed. It is read back from the target, so it is a stored format.
 const WRITTEN: &str = " (row written)";
 /// The note of a difference whose row replication has deleted.
 const UNBLOCKED: &str = "by an operator (the row blocked replication)";

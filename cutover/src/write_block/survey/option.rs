@@ -77,7 +77,8 @@ impl<'a> BlockOption<'a> {
         }));
         let mut effects: Vec<String> = block.restrictions.iter().rev().map(describe).collect();
         if block.kind == BlockKind::External {
-            effects.insert(0, format!("DM waits for {} ms without a write", site.migration.options.quiet_ms));
+            let quiet = dm_model::human::millis(site.migration.options.quiet_ms);
+            effects.insert(0, format!("DM waits for {quiet} without a write"));
         }
         let choice = if site.migration.options.block.is_none() { "recommended block" } else { "block" };
         let parts = [

@@ -1,6 +1,9 @@
 //! What a person has to do about a task: its errors and waits, each with the actions that its workaround names.
 
-use dm_model::human::{self, plural};
+use dm_model::{
+    BinlogPosition,
+    human::{self, plural},
+};
 use dm_proto::{
     error_text::{self, Parts},
     pb::{self, DetachedState},
@@ -85,7 +88,8 @@ pub(crate) fn suggested(
     }
     verbs.sort_by_key(|(at, verb)| (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at));
     // With the position, a click on an outdated page cannot affect a later statement.
-    let position = parts.position.trim_matches(['(', ')']).replace(", ", ":");
+    let position =
+        BinlogPosition::parse(&parts.position).map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default();
     let id = proposed_repair(&error.workaround);
     let action = |verb: &'static Verb| {
         let verb = if verb.name == REPAIR.name && id.is_none() { &REPAIR_ALL } else { verb };
