@@ -129,7 +129,7 @@ async fn mysql_migrates_with_enhanced_security_on_its_own_tidb() -> Result<()> {
     )?;
     let target =
         Server::start(Version::TIDB, ServerOptions::default().with(format!("--config={}", config.display()))).await?;
-    ensure!(target.number("SELECT @@tidb_enable_enhanced_security").await? == 1);
+    ensure!(target.text("SELECT @@tidb_enable_enhanced_security").await? == "ON");
     target.execute_as_root(&["SET GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_0900_ai_ci'"]).await?;
     migrate(ServerKind::MySql, target, true).await
 }

@@ -8,7 +8,7 @@ use dm_ddl::{ParseContext, SqlMode};
 use dm_model::TableName;
 use dm_mysql::SingleStatement;
 use dm_statement::{Analysis, Catalog, Relation, STACK_BYTES, Side, analyze};
-use dm_tests::{Server, ServerOptions, Version};
+use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use dm_workload::{Form, Sample, Sql};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -39,9 +39,15 @@ async fn attack(version: Version) -> Result<()> {
     app.query_drop("CREATE DATABASE shop").await?;
     app.query_drop("USE shop").await?;
     for sql in SCHEMA.lines() {
-        // MySQL has no sequences, and TiDB no stored functions.
+        // MySQL has no sequences. TiDB has no stored functions, hence no views that call them, and no FULLTEXT index
+        // without TiFlash.
+        let unsupported: &[&str] = match version.kind {
+            _ if version == Version::TIDB => &["FULLTEXT", "trap", "VIEW disguised", "VIEW unquoted_in_mysql"],
+            ServerKind::MySql => &["numbers"],
+            ServerKind::MariaDb => &[],
+        };
         let result = app.query_drop(sql).await;
-        ensure!(result.is_ok() || version == Version::TIDB || sql.contains("numbers"), "{sql}: {result:?}");
+        ensure!(result.is_ok() || unsupported.iter().any(|word| sql.contains(word)), "{sql}: {result:?}");
     }
     let shop = Shop::read(&mut app).await?;
 

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::workaround;
 use dm_subtask::assignment::{Operator, OperatorKind};
-use dm_tests::{ServerKind, pair::Pair};
+use dm_tests::{ServerKind, pair::Pair, subtask::Run};
 
 struct Case {
     number: u16,
@@ -22,6 +22,10 @@ struct Case {
     rows: &'static [&'static str],
     /// Session variables of the target.
     session: &'static str,
+    /// The table is broken while the task runs, instead of before it starts.
+    is_running: bool,
+    /// The start of the workaround, if DM detects the fault before the server reports `number`.
+    own_advice: Option<&'static str>,
     /// Only this kind of server has the error.
     only: Option<ServerKind>,
 }
@@ -35,16 +39,19 @@ const PLAIN: Case = Case {
     is_skipped: false,
     rows: &[],
     session: "",
+    is_running: false,
+    own_advice: None,
     only: None,
 };
 
 /// It has a test of its own: [`a_statement_that_the_target_does_not_know_is_replaced`].
 const SYNTAX: u16 = 1064;
 const ACCESS_DENIED: u16 = 1045;
+const DUPLICATE_KEY: u16 = 1062;
 
 const CASES: &[Case] = &[
     Case {
-        number: 1062,
+        number: DUPLICATE_KEY,
         table: "id INT PRIMARY KEY, v INT, UNIQUE KEY (v)",
         broken: &["INSERT INTO app.t VALUES (9, 1)"],
         mended: &["DELETE FROM app.t WHERE id = 9"],
@@ -54,6 +61,15 @@ const CASES: &[Case] = &[
         number: 1146,
         broken: &["RENAME TABLE app.t TO app.away"],
         mended: &["RENAME TABLE app.away TO app.t"],
+        own_advice: Some("The table was dropped or renamed in the target"),
+        ..PLAIN
+    },
+    Case {
+        number: 1146,
+        rows: &["INSERT INTO app.t VALUES (2, 2)"],
+        broken: &["RENAME TABLE app.t TO app.away"],
+        mended: &["RENAME TABLE app.away TO app.t"],
+        is_running: true,
         ..PLAIN
     },
     Case {
@@ -257,27 +273,32 @@ async fn every_workaround_works(kind: ServerKind) -> Result<()> {
     a_statement_that_the_target_does_not_know_is_replaced(&pair).await
 }
 
-/// Makes the table again in both servers, and breaks it in the target.
-async fn prepare(pair: &Pair, case: &Case) -> Result<()> {
+/// Makes the table again in both servers, and breaks it in the target. Returns the task if it still runs.
+async fn prepare(pair: &Pair, case: &Case) -> Result<Option<Run>> {
     let run = pair.begin().await?;
     pair.on_source(&["DROP TABLE IF EXISTS app.t, app.u", &format!("CREATE TABLE app.t ({})", case.table)]).await?;
     pair.on_source(case.rows).await?;
     pair.settle_same(&run, &["app"]).await?;
-    run.drain().await?;
-    pair.target.execute_as_root(case.broken).await
+    let run = if case.is_running { Some(run) } else { run.drain().await.map(|()| None)? };
+    pair.target.execute_as_root(case.broken).await?;
+    Ok(run)
 }
 
 async fn follow(pair: &Pair, case: &Case) -> Result<()> {
-    prepare(pair, case).await?;
-    let run = if case.number == ACCESS_DENIED { pair.spawn().await? } else { pair.begin().await? };
+    let run = match prepare(pair, case).await? {
+        Some(run) => run,
+        None if case.number == ACCESS_DENIED => pair.spawn().await?,
+        None => pair.begin().await?,
+    };
     pair.on_source(&[case.change]).await?;
     let failure = run.failure().await.context("the task did not stop")?;
-    let known = workaround::of(case.number).context("no workaround")?;
-    ensure!(
-        failure.report.workaround.starts_with(known) && !failure.report.workaround.contains("shard"),
-        "{}",
-        failure.report
-    );
+    let known = case.own_advice.or(workaround::of(case.number)).context("no workaround")?;
+    // For a row that blocks the change, `validation repair` is offered first (ADR 75). `cases/validation` runs it.
+    let mut advice = failure.report.workaround.as_str();
+    if case.number == DUPLICATE_KEY {
+        advice = advice.split_once("run `dmctl validation repair t 1`. ").context("no repair is offered")?.1;
+    }
+    ensure!(advice.starts_with(known) && !advice.contains("shard"), "{}", failure.report);
     pair.target.execute_as_root(case.mended).await?;
     let skip = |position| Operator { id: case.number.into(), kind: OperatorKind::Skip, position };
     let run = pair.begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect()).await?;

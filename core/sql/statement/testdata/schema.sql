@@ -1,5 +1,6 @@
 CREATE TABLE users (id INT PRIMARY KEY, login VARCHAR(20) NOT NULL UNIQUE)
-CREATE TABLE posts (id INT PRIMARY KEY, author INT, title VARCHAR(20), at DATETIME, score DOUBLE, FULLTEXT (title))
+CREATE TABLE posts (id INT PRIMARY KEY, author INT, title VARCHAR(20), at DATETIME, score DOUBLE)
+ALTER TABLE posts ADD FULLTEXT (title)
 INSERT INTO users VALUES (1, 'alice'), (2, 'bob')
 INSERT INTO posts VALUES (1, 1, 'cafe', '2020-01-01', 0.1), (2, 1, 'tea', '2020-02-01', 0.2)
 CREATE VIEW logins AS SELECT u.id, CONCAT(u.login, '''s') AS login, COUNT(*) AS n FROM users u JOIN posts p ON p.author = u.id GROUP BY u.id, u.login
