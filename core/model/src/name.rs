@@ -140,13 +140,27 @@ pub fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\` before either.
+/// The database name of a grant that covers only `database`.
+pub fn escape_pattern(database: &str) -> String {
+    database.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
+}
+
+/// The inverse of [`escape_pattern`]. Wildcards stay as they are.
+pub fn unescape_pattern(pattern: &str) -> String {
+    let (mut name, mut characters) = (String::new(), pattern.chars());
+    while let Some(next) = characters.next() {
+        name.push(if next == '\\' { characters.next().unwrap_or(next) } else { next });
+    }
+    name
+}
+
+/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\`, which escapes any character.
 pub fn matches_pattern(pattern: &str, database: &str) -> bool {
     let (text, mut pattern) = (database.chars().collect::<Vec<_>>(), pattern.chars().peekable());
     // The lengths of the prefixes that match so far, in ascending order.
     let mut ends = vec![0_usize];
     while let (Some(next), Some(&shortest)) = (pattern.next(), ends.first()) {
-        let literal = pattern.next_if(|it| next == '\\' && matches!(it, '%' | '_')).unwrap_or(next);
+        let literal = pattern.next_if(|_| next == '\\').unwrap_or(next);
         let fits = |end: &usize| text.get(*end).is_some_and(|it| next == '_' || *it == literal);
         ends = match next {
             '%' => (shortest..=text.len()).collect(),

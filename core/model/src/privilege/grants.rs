@@ -1,17 +1,21 @@
 //! The privileges that an account has, as its server evaluates them.
 //!
 //! Global, database and table privileges add up. Two grants at the *database* level do not: of all those whose pattern
-//! matches a database, the server uses only the most specific one. An account with ``SELECT ON `app%`.*`` and
-//! ``TRIGGER ON `app`.*`` cannot read `app`. Where the server's choice cannot be determined, a privilege counts only if
-//! every candidate has it, so a check may report too much, but not too little.
-
-use std::collections::BTreeSet;
+//! matches a database, the server uses only one: the most specific, or in TiDB the first in byte order. An account with
+//! ``SELECT ON `app%`.*`` and ``TRIGGER ON `app`.*`` cannot read `app`. Where the choice can change with FLUSH
+//! PRIVILEGES, a privilege counts only if every candidate has it.
+//!
+//! The grants of roles do add up, but MySQL and TiDB show them as the account's own. For an account with roles, a
+//! privilege therefore counts if any candidate has it, so that an account that works is not refused.
 
 use super::{
     Duty, Need, Platform, Scope,
     line::{Grant, Level, Line},
 };
-use crate::{Product, TableName, name::matches_pattern};
+use crate::{
+    Product, TableName,
+    name::{matches_pattern, unescape_pattern},
+};
 
 /// The privileges of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +26,27 @@ pub struct Grants {
     pub(super) held: Vec<Grant>,
     /// With `partial_revokes`, the name of a database in a grant has neither wildcards nor escapes.
     pub(super) has_literal_names: bool,
+    /// Some of `held` may belong to roles, and SHOW GRANTS does not say which.
+    has_merged_roles: bool,
+}
+
+/// MariaDB chooses one database-level grant for each holder, and adds them up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    Account,
+    Public,
+    /// The current role together with those that it contains.
+    Roles,
+}
+
+impl Holder {
+    fn of(grant: &Grant) -> Self {
+        match grant.role.as_deref() {
+            None => Self::Account,
+            Some("PUBLIC") => Self::Public,
+            Some(_) => Self::Roles,
+        }
+    }
 }
 
 impl Grants {
@@ -34,7 +59,9 @@ impl Grants {
             Line::Roles(_) | Line::DefaultRole | Line::Other => None,
         });
         let account = format!("{}@{}", quote(user), quote(host));
-        Self { platform, account, held: held.collect(), has_literal_names: false }
+        let has_merged_roles = platform.product != Product::MariaDb
+            && lines.iter().any(|line| matches!(Line::parse(line.as_ref()), Line::Roles(_)));
+        Self { platform, account, held: held.collect(), has_literal_names: false, has_merged_roles }
     }
 
     /// The account `'dm'@'%'` without any privilege, for examples and for a server that DM does not contact.
@@ -97,14 +124,14 @@ impl Grants {
         let level = Level::Database(database.to_owned());
         let is_revoked =
             self.held.iter().any(|line| line.is_revoked && line.level == level && line.includes(privilege));
-        // MariaDB chooses one grant for the account and one for each role, and adds them up.
-        let holders = BTreeSet::from_iter(self.granted().map(|grant| grant.role.as_deref()));
-        let is_held_by = |role| {
-            let candidates = self.candidates(role, database);
+        let holders = [Holder::Account, Holder::Public, Holder::Roles];
+        let is_held_by = |holder| {
+            let candidates = self.candidates(holder, database);
             let has = |level: &Level| {
                 candidates.iter().any(|candidate| candidate.level == *level && candidate.includes(privilege))
             };
-            !candidates.is_empty() && candidates.iter().all(|candidate| has(&candidate.level))
+            candidates.iter().any(|candidate| candidate.includes(privilege))
+                && (self.has_merged_roles || candidates.iter().all(|candidate| has(&candidate.level)))
         };
         (self.has_globally(privilege) && !is_revoked) || holders.into_iter().any(is_held_by)
     }
@@ -116,27 +143,53 @@ impl Grants {
             || self.granted().any(|grant| grant.level == level && grant.includes(privilege))
     }
 
-    /// The database-level grants of `role`, or of the account itself, that the server may use for `database`. If they
-    /// have several patterns, its choice depends on the order in which it has loaded them.
-    pub(super) fn candidates(&self, role: Option<&str>, database: &str) -> Vec<&Grant> {
-        let rank = |grant: &Grant| match &grant.level {
-            Level::Database(pattern) if grant.role.as_deref() == role => self.rank(pattern, database),
-            Level::Database(_) | Level::Global | Level::Object { .. } => None,
-        };
-        let Some(best) = self.granted().filter_map(rank).max() else { return Vec::new() };
-        self.granted().filter(|grant| rank(grant) == Some(best)).collect()
+    /// The database-level grants of `holder` that the server may use for `database`.
+    pub(super) fn candidates(&self, holder: Holder, database: &str) -> Vec<&Grant> {
+        let mut matching = self.matching(holder, database);
+        if self.has_merged_roles {
+            // In MySQL, a name that contains no wildcard character still hides the patterns.
+            let is_plain = |pattern: &str| !pattern.contains(['%', '_']);
+            if self.platform.product == Product::MySql && matching.iter().any(|(pattern, _)| is_plain(pattern)) {
+                matching.retain(|(pattern, _)| is_plain(pattern));
+            }
+        } else if self.platform.product == Product::TiDb {
+            let first = matching.iter().map(|(pattern, _)| *pattern).min();
+            matching.retain(|(pattern, _)| Some(*pattern) == first);
+        } else {
+            let best = matching.iter().map(|(pattern, _)| self.rank(pattern)).max();
+            matching.retain(|(pattern, _)| Some(self.rank(pattern)) == best);
+        }
+        matching.into_iter().map(|(_, grant)| grant).collect()
     }
 
-    /// How specific the server considers `pattern`. `None` if it does not match `database`.
+    /// The pattern on which a grant reaches `database`. It is `wanted`, unless TiDB finds an existing one first.
+    pub(super) fn effective_pattern<'a>(&'a self, wanted: &'a str, database: &str) -> &'a str {
+        if self.platform.product != Product::TiDb {
+            return wanted;
+        }
+        self.matching(Holder::Account, database).into_iter().map(|(pattern, _)| pattern).fold(wanted, Ord::min)
+    }
+
+    /// The database-level grants of `holder` that match `database`, each with its pattern.
+    fn matching(&self, holder: Holder, database: &str) -> Vec<(&str, &Grant)> {
+        let covers = |pattern: &str| match self.platform.product {
+            _ if self.has_literal_names => pattern == database,
+            Product::TiDb => matches_pattern(&pattern.to_uppercase(), &database.to_uppercase()),
+            Product::MySql | Product::MariaDb => matches_pattern(pattern, database),
+        };
+        let of_holder = self.granted().filter(|grant| Holder::of(grant) == holder);
+        Vec::from_iter(of_holder.filter_map(|grant| match &grant.level {
+            Level::Database(pattern) if covers(pattern) => Some((pattern.as_str(), grant)),
+            Level::Database(_) | Level::Global | Level::Object { .. } => None,
+        }))
+    }
+
+    /// How specific MySQL or MariaDB considers `pattern`.
     ///
     /// A name without wildcards wins everywhere. Among patterns, MySQL prefers the one whose first wildcard comes latest.
     /// MariaDB since 10.4.6 prefers the one that matches most characters one by one, and then the one with fewer
     /// underscores among them (MDEV-14735).
-    fn rank(&self, pattern: &str, database: &str) -> Option<(usize, usize)> {
-        const EXACT: (usize, usize) = (usize::MAX, 0);
-        if self.has_literal_names {
-            return (pattern == database).then_some(EXACT);
-        }
+    fn rank(&self, pattern: &str) -> (usize, usize) {
         let (mut wildcards, mut n_literals) = (Vec::new(), 0_usize);
         let mut characters = pattern.char_indices();
         while let Some((offset, character)) = characters.next() {
@@ -152,13 +205,13 @@ impl Grants {
         let n_underscores = wildcards.iter().filter(|(_, wildcard)| *wildcard == '_').count();
         let has_fixed_length = n_underscores == wildcards.len();
         let Platform { product, version, .. } = self.platform;
-        matches_pattern(pattern, database).then(|| match wildcards.first() {
-            None => EXACT,
+        match wildcards.first() {
+            None => (usize::MAX, 0),
             Some(_) if product == Product::MariaDb && version >= (10, 4, 6) => {
                 (n_literals + n_underscores + usize::from(has_fixed_length), n_literals)
             }
             Some((offset, _)) => (*offset, 0),
-        })
+        }
     }
 
     pub(super) fn granted(&self) -> impl Iterator<Item = &Grant> {
@@ -168,5 +221,5 @@ impl Grants {
 
 /// A name that `pattern` matches, and that stands for the databases that do not exist yet.
 pub(super) fn example_of(pattern: &str) -> String {
-    pattern.replace('\\', "")
+    unescape_pattern(pattern)
 }

@@ -1,10 +1,11 @@
 //! The privileges that an account lacks, and the GRANT statements that add them without taking any away.
 //!
-//! The obvious statement can do harm or nothing, because a server uses only the most specific database-level grant:
+//! The obvious statement can do harm or nothing, because a server uses only one database-level grant:
 //!
 //! - ``GRANT TRIGGER ON `app`.*`` hides an existing ``SELECT ON `app%`.*``.
 //! - ``GRANT TRIGGER ON `app%`.*`` does not reach `app` if that has a grant of its own.
 //! - ``GRANT TRIGGER ON `my_app`.*`` is a pattern, and loses against an existing grant on `my\_app`.
+//! - In TiDB, ``GRANT TRIGGER ON `app`.*`` has no effect beside a grant on `a%`, so the statement names `a%`.
 //!
 //! So [`Grants::statements`] applies each statement to a copy of the account, from the widest level to the narrowest. A
 //! statement on a database repeats the privileges of the grants that it hides, and its name is escaped.
@@ -17,10 +18,13 @@ use std::{
 use super::{
     Duty, Grants, Need, Scope,
     duty::{is_withheld_by_services, varies_among_services},
-    grants::example_of,
+    grants::{Holder, example_of},
     line::{ALL, Grant, Level, Privilege},
 };
-use crate::{TableName, name::quote_identifier};
+use crate::{
+    TableName,
+    name::{escape_pattern, quote_identifier},
+};
 
 /// The databases on which DM performs its duties.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,14 +96,6 @@ impl Missing {
         self.names().into_iter().any(is_withheld_by_services)
     }
 
-    /// The same privileges, all on `*.*`.
-    #[must_use]
-    pub fn widened(&self) -> Self {
-        let mut widened = Self::default();
-        self.names().into_iter().for_each(|privilege| widened.add(Objects::All, privilege));
-        widened
-    }
-
     pub fn merge(&mut self, other: Self) {
         for (objects, privileges) in other.privileges {
             privileges.into_iter().for_each(|privilege| self.add(objects.clone(), privilege));
@@ -130,6 +126,17 @@ impl Grants {
         missing
     }
 
+    /// The same privileges on `*.*`. One that the account holds there already stays on the databases where it is revoked.
+    pub fn widen(&self, missing: &Missing) -> Missing {
+        let mut widened = Missing::default();
+        for (objects, privileges) in &missing.privileges {
+            for privilege in privileges {
+                widened.add(if self.has_globally(privilege) { objects.clone() } else { Objects::All }, privilege);
+            }
+        }
+        widened
+    }
+
     /// The statements, each with its semicolon, after which the account has `missing` and all that it has now.
     pub fn statements(&self, missing: &Missing) -> Vec<String> {
         let mut wanted = missing.privileges.clone();
@@ -142,10 +149,8 @@ impl Grants {
             for grant in self.grants_on(&objects, &privileges, &after) {
                 let privileges = Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(", ");
                 let on = match objects {
-                    Objects::Database(_) => grant.level.to_string(),
-                    Objects::All | Objects::Pattern(_) | Objects::Table(..) | Objects::Procedure(..) => {
-                        objects.to_string()
-                    }
+                    Objects::Pattern(_) | Objects::Database(_) => grant.level.to_string(),
+                    Objects::All | Objects::Table(..) | Objects::Procedure(..) => objects.to_string(),
                 };
                 let option = if grant.has_grant_option { " WITH GRANT OPTION" } else { "" };
                 statements.push(format!("GRANT {privileges} ON {on} TO {}{option};", self.account()));
@@ -166,7 +171,8 @@ impl Grants {
             _ if databases.is_all => vec![Objects::All],
             Scope::Global => vec![Objects::All],
             Scope::Migrated => {
-                let patterns = databases.patterns.iter().filter(|pattern| **pattern != escape(&example_of(pattern)));
+                let patterns =
+                    databases.patterns.iter().filter(|pattern| **pattern != escape_pattern(&example_of(pattern)));
                 let names = databases.names.iter().cloned().map(Objects::Database);
                 patterns.cloned().map(Objects::Pattern).chain(names).collect()
             }
@@ -184,8 +190,9 @@ impl Grants {
             Objects::All => self.has_globally(privilege),
             // If another pattern wins against a grant on this one, repeating the grant would not help.
             Objects::Pattern(pattern) => {
-                let level = Level::Database(pattern.clone());
-                self.has_on_database(privilege, &example_of(pattern))
+                let example = example_of(pattern);
+                let level = Level::Database(self.effective_pattern(pattern, &example).to_owned());
+                self.has_on_database(privilege, &example)
                     || self.granted().any(|grant| grant.level == level && grant.includes(privilege))
             }
             Objects::Database(name) => self.has_on_database(privilege, name),
@@ -212,7 +219,7 @@ impl Grants {
             Objects::Database(name) if self.has_literal_names => {
                 vec![self.grant_on_database(name, name, lacking, after)]
             }
-            Objects::Database(name) => vec![self.grant_on_database(&escape(name), name, lacking, after)],
+            Objects::Database(name) => vec![self.grant_on_database(&escape_pattern(name), name, lacking, after)],
             Objects::Table(schema, name) => on_object("", schema, name),
             Objects::Procedure(schema, name) => on_object("PROCEDURE", schema, name),
         };
@@ -223,9 +230,10 @@ impl Grants {
     /// A grant on `pattern`, which matches `database`. It has no privileges if `database` neither lacks any, nor has lost
     /// any through an earlier statement.
     fn grant_on_database(&self, pattern: &str, database: &str, lacking: &[&str], after: &Self) -> Grant {
-        let level = Level::Database(pattern.to_owned());
+        let level = Level::Database(after.effective_pattern(pattern, database).to_owned());
         // GRANT adds to an existing grant on the same pattern, so that one is not hidden.
-        let mut hidden = [self.candidates(None, database), after.candidates(None, database)].concat();
+        let mut hidden =
+            [self.candidates(Holder::Account, database), after.candidates(Holder::Account, database)].concat();
         hidden.retain(|grant| grant.level != level);
         let kept = hidden.iter().flat_map(|grant| &grant.privileges).map(|privilege| privilege.name.as_str());
         let kept: Vec<&str> = kept.filter(|name| *name != "USAGE").collect();
@@ -245,11 +253,6 @@ fn grant(level: Level, names: &[&str]) -> Grant {
     let names = names.iter().filter(|name| seen.insert(**name));
     let privileges = names.map(|name| Privilege { name: (*name).to_owned(), column: None }).collect();
     Grant { is_revoked: false, privileges, level, role: None, has_grant_option: false }
-}
-
-/// The pattern that matches only `database`.
-fn escape(database: &str) -> String {
-    database.replace('_', r"\_").replace('%', r"\%")
 }
 
 impl fmt::Display for Missing {

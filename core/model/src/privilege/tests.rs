@@ -11,6 +11,7 @@ const MYSQL_8_0: Platform = Platform::new(Product::MySql, (8, 0, 33));
 const MYSQL_8_4: Platform = Platform::new(Product::MySql, (8, 4, 2));
 const MARIADB_10_11: Platform = Platform::new(Product::MariaDb, (10, 11, 19));
 const MARIADB_11_8: Platform = Platform::new(Product::MariaDb, (11, 8, 9));
+const TIDB: Platform = Platform::new(Product::TiDb, (8, 0, 11));
 
 /// Each of `held` is what stands between GRANT and TO.
 fn account(platform: Platform, held: &[&str]) -> Grants {
@@ -91,7 +92,9 @@ fn the_statements_add_what_is_missing_and_take_nothing_away() {
     let patterns = ["%", "m%", "my%", "my_app", r"my\_app", r"my\_%", "my_a%", "%app", "my___p", "other"];
     let pairs = patterns.iter().flat_map(|first| patterns.iter().map(move |second| (first, second)));
     for (reading, executing) in pairs {
-        for (platform, asked) in [MYSQL_8_4, MARIADB_11_8].into_iter().flat_map(|one| patterns.map(|it| (one, it))) {
+        for (platform, asked) in
+            [MYSQL_8_4, MARIADB_11_8, TIDB].into_iter().flat_map(|one| patterns.map(|it| (one, it)))
+        {
             let mut lines = vec![
                 format!("GRANT SELECT ON `{reading}`.* TO `dm`@`%`"),
                 format!("GRANT EXECUTE ON `{executing}`.* TO `dm`@`%`"),
@@ -137,6 +140,55 @@ fn with_partial_revokes_names_are_literal_and_a_global_privilege_has_exceptions(
             GRANT TRIGGER ON `my_app`.* TO 'dm'@'%';
             GRANT SELECT ON `mysql`.* TO 'dm'@'%';"#]],
     );
+}
+
+#[test]
+fn tidb_uses_the_first_pattern_in_byte_order_and_ignores_case() {
+    let grants = account(TIDB, &["ALL PRIVILEGES ON `APP%`.*", "SELECT ON `app1`.*"]);
+    assert!(grants.allow_on_database(Duty::WriteTables, "app1"));
+
+    let grants = account(TIDB, &["SELECT ON `app%`.*", r"TRIGGER ON `app\_1`.*"]);
+    let fix = |database| grants.statements_for(&[Duty::ReadTriggers], &Databases::named([database]));
+    assert_eq!(fix("app_1"), ["GRANT TRIGGER ON `app%`.* TO 'dm'@'%';"]);
+    assert_eq!(fix("app"), ["GRANT TRIGGER, SELECT ON `app`.* TO 'dm'@'%';"]);
+}
+
+#[test]
+fn the_patterns_of_an_account_with_roles_add_up() {
+    let reads = |platform, held: [&str; 2], database| {
+        account(platform, &[held[0], held[1], "`r`@`%`"]).allow_on_database(Duty::ReadTables, database)
+    };
+    assert!(reads(MYSQL_8_4, ["SELECT ON `s%`.*", r"TRIGGER ON `shop\_%`.*"], "shop_1"));
+    assert!(!reads(MYSQL_8_4, ["SELECT ON `s%`.*", "TRIGGER ON `shop`.*"], "shop"));
+    assert!(reads(TIDB, ["TRIGGER ON `s%`.*", "SELECT ON `shop`.*"], "shop"));
+}
+
+#[test]
+fn nested_mariadb_roles_hide_each_other_but_not_public() {
+    let reads = |reader: &str| {
+        let lines = [&format!("GRANT SELECT ON `ap%`.* TO {reader}"), "GRANT TRIGGER ON `app`.* TO `r4`"];
+        Grants::parse(MARIADB_11_8, "dm@%", &lines).allow_on_database(Duty::ReadTables, "app")
+    };
+    assert!(!reads("`r3`") && reads("PUBLIC"));
+}
+
+#[test]
+fn a_partially_revoked_privilege_is_not_widened() {
+    let lines = ["GRANT SELECT ON *.* TO `dm`@`%`", "REVOKE SELECT ON `b`.* FROM `dm`@`%`"];
+    let grants = Grants::parse(MYSQL_8_4, "dm@%", &lines).with_partial_revokes();
+    let missing = grants.missing(&[Duty::ReadTables, Duty::ReadTriggers], &Databases::named(["a", "b"]));
+    assert_eq!(
+        grants.statements(&grants.widen(&missing)),
+        ["GRANT TRIGGER ON *.* TO 'dm'@'%';", "GRANT SELECT ON `b`.* TO 'dm'@'%';"]
+    );
+}
+
+#[test]
+fn a_backslash_in_a_name_is_escaped() {
+    let databases = with_pattern(r"a\\b", &[r"a\b"]);
+    let fix = |held| account(MYSQL_8_4, &[held]).statements_for(&[Duty::ReadTables], &databases);
+    assert_eq!(fix(r"SELECT ON `a\b`.*"), [r"GRANT SELECT ON `a\\b`.* TO 'dm'@'%';"]);
+    assert!(fix(r"SELECT ON `a\\b`.*").is_empty());
 }
 
 #[test]

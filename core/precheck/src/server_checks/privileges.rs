@@ -19,7 +19,7 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
     let failure = failure(grants, &[Duty::ReadTables], &databases);
     let failure = failure.map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
     let warning = |duty, without: &str| {
-        let missing = Some(grants.missing(&[duty], &databases).widened()).filter(|missing| !missing.is_empty())?;
+        let missing = Some(grants.widen(&grants.missing(&[duty], &databases))).filter(|missing| !missing.is_empty())?;
         let text = format!("lack of privileges: {}; without it, {without}", missing.names().join(", "));
         Some(Finding::warn(text).with_instruction(fix("source", grants, &missing)))
     };
@@ -100,7 +100,7 @@ fn databases(schemas: &[&str]) -> Databases {
 
 fn printable(grants: &Grants, duties: &[Duty], databases: &Databases) -> Missing {
     let missing = grants.missing(duties, databases);
-    if databases.names.len() > MAX_GRANTED_SCHEMAS { missing.widened() } else { missing }
+    if databases.names.len() > MAX_GRANTED_SCHEMAS { grants.widen(&missing) } else { missing }
 }
 
 /// For a source. `None` if nothing is missing.

@@ -1,5 +1,7 @@
 //! Conversions between names, the patterns of a task file, and those of GRANT.
 
+use dm_model::name::escape_pattern;
+
 /// The characters that have a meaning in a pattern.
 const SPECIAL: [char; 4] = ['*', '?', '[', '~'];
 
@@ -12,8 +14,7 @@ pub fn escape(name: &str) -> String {
 /// a pattern that matches every name.
 pub fn grant_pattern(pattern: &str) -> Option<String> {
     let piece = |token| match token {
-        Token::Character(c @ ('_' | '%' | '\\')) => format!("\\{c}"),
-        Token::Character(c) => c.to_string(),
+        Token::Character(c) => escape_pattern(&c.to_string()),
         Token::One => "_".to_owned(),
         Token::Rest => "%".to_owned(),
     };

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::{
-    name::matches_pattern,
+    name::{matches_pattern, unescape_pattern},
     privilege::line::{ALL, Grant, Level, Line, Privilege},
 };
 
@@ -78,9 +78,7 @@ fn contains(outer: &Level, inner: &Level) -> bool {
     let covers = |pattern: &str, name: &str| matches_pattern(&pattern.to_lowercase(), &name.to_lowercase());
     match (outer, inner) {
         (Level::Global, _) => true,
-        (Level::Database(pattern), Level::Database(name)) => {
-            covers(pattern, &name.replace("\\_", "_").replace("\\%", "%"))
-        }
+        (Level::Database(pattern), Level::Database(name)) => covers(pattern, &unescape_pattern(name)),
         (Level::Database(pattern), Level::Object { name, .. }) => covers(pattern, &name.schema),
         // MariaDB shows the names of routines in lower case.
         (Level::Object { kind, name }, Level::Object { kind: same, name: other }) => {
