@@ -7,7 +7,7 @@ mod text;
 use std::collections::BTreeSet;
 
 use dm_ddl::SqlMode;
-use dm_ddl::table::{Column, DataType, DefaultValue, Index, Table, plain_words};
+use dm_ddl::table::{Column, DataType, DefaultValue, ForeignKey, Index, Table, plain_words};
 
 pub(crate) use self::text::Text;
 use crate::column;
@@ -34,7 +34,7 @@ pub(crate) struct AnalyzedDdl {
     pub(crate) danger: Option<String>,
     /// In the target, the DDL may remove rows of other shards.
     pub(crate) removes_rows: bool,
-    /// The switch converts, replaces or fills a column, or changes the primary key.
+    /// The switch converts, replaces or fills a column, changes the primary key, or adds or drops a cascading key.
     converts: bool,
     /// The target has run the switch in these statements before, so they must not run as they are written.
     pub(crate) has_run_in_part: bool,
@@ -58,7 +58,7 @@ impl AnalyzedDdl {
         let before = &renamed(before, &done);
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
-        ddl.converts = text.may_change_values;
+        ddl.converts = text.may_change_values || !cascading_keys(before).eq(cascading_keys(after));
         ddl.read_table(text, before, after, merged);
         for (old, new) in &ddl.renames {
             ddl.switch.insert(format!("{} becomes {}", ElementKey::column(old), ElementKey::column(new)));
@@ -236,4 +236,10 @@ impl ElementChange {
 pub(crate) fn partitions(table: &Table) -> Vec<String> {
     let words = plain_words(&table.partitioning(), SqlMode::default()).into_iter();
     words.filter(|word| !["engine", "=", "innodb", "(", ")"].contains(&word.as_str())).collect()
+}
+
+/// The foreign keys that change child rows. The binlog omits these changes, so the rows diverge while only one of the
+/// source and the target has such a key.
+fn cascading_keys(table: &Table) -> impl Iterator<Item = &ForeignKey> {
+    table.foreign_keys.iter().filter(|key| key.changes_rows())
 }

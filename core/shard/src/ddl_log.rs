@@ -74,7 +74,7 @@ struct LateShard {
 enum Effect {
     /// The DDL is no switch, so shards pass it one by one.
     Gradual,
-    /// A switch that leaves the values of all rows alone, such as a new foreign key.
+    /// A switch that leaves the values of all rows alone, such as a new check.
     KeepsValues,
     /// Any other switch, such as a rename.
     ChangesValues,
@@ -93,8 +93,10 @@ impl DdlLog {
         self.entries.is_empty()
     }
 
+    /// Judges by the DDLs since the merged table last had this definition. A shard that is created from an outdated
+    /// template may never run the earlier ones, and one that does run them waits at any that it cannot repeat.
     pub(crate) fn lateness(&self, table: &Table) -> Lateness {
-        let Some(first_idx) = self.first_missed(table) else { return Lateness::NotLate };
+        let Some(first_idx) = self.started_from(table).next_back() else { return Lateness::NotLate };
         let missed = &self.entries[first_idx..];
         // The target has one filler for each column. After `ADD c INT DEFAULT 1` and `ALTER c SET DEFAULT 2`, it would
         // give 2 to the rows that get 1 in the source.
@@ -110,7 +112,7 @@ impl DdlLog {
 
     /// Records that the shards begin to replicate with this definition, and forgets what was known about them.
     pub(crate) fn enter<'a>(&mut self, shards: impl IntoIterator<Item = &'a Shard>, table: &Table) {
-        let first_idx = self.first_missed(table);
+        let first_idx = self.started_from(table).next();
         for shard in shards {
             if let Ok(at) = self.position(shard) {
                 self.late.remove(at);
@@ -177,9 +179,10 @@ impl DdlLog {
         }
     }
 
-    fn first_missed(&self, table: &Table) -> Option<usize> {
-        let own = (!self.is_empty()).then(|| Fingerprint::of_table(table))?;
-        self.entries.iter().position(|entry| entry.before == own)
+    /// The indexes of the entries that have started from this definition, oldest first.
+    fn started_from(&self, table: &Table) -> impl DoubleEndedIterator<Item = usize> {
+        let own = (!self.is_empty()).then(|| Fingerprint::of_table(table));
+        (0..self.entries.len()).filter(move |&idx| Some(&self.entries[idx].before) == own.as_ref())
     }
 
     fn late_shard(&self, shard: &Shard) -> Option<&LateShard> {

@@ -186,7 +186,10 @@ impl<'a> Draft<'a> {
         };
         let shards = some_of(&cohort.shards());
         if lateness != Lateness::NotLate || differences.iter().any(is_retired) {
-            let reason = format!("{shards} has a definition that the other shards no longer have: {why}.");
+            let reason = format!(
+                "{shards} has a definition that the other shards no longer have: {why}. Alter it in its source to match \
+                 them, and run `table copy` if it is not copied then."
+            );
             return CohortObstacle { reason, cause: WaitCause::TooOld };
         }
         CohortObstacle {

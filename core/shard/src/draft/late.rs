@@ -1,5 +1,7 @@
 //! Lets late shards repeat the DDLs that the merged table had before they joined. The module `ddl_log` has the reasoning.
 
+use std::collections::BTreeSet;
+
 use super::Draft;
 use crate::cohort::{Cohort, ShardClass, Waiter};
 use crate::ddl_log::LoggedDdl;
@@ -8,8 +10,13 @@ use crate::operator::Shard;
 impl<'a> Draft<'a> {
     /// As [`Cohort::all`], but shards that repeat a DDL have cohorts of their own.
     pub(crate) fn cohorts(&self, waiters: Vec<Waiter<'a>>) -> Vec<Cohort<'a>> {
-        let classes = ShardClass::all(self.target, &self.record.table_def, waiters);
-        Cohort::of_classes(classes.into_iter().flat_map(|class| self.split_off_repetitions(class)))
+        let cohorts = Cohort::all(self.target, &self.record.table_def, waiters);
+        Cohort::of_classes(cohorts.into_iter().flat_map(|cohort| {
+            if self.must_cut_together(&cohort) {
+                return cohort.classes;
+            }
+            cohort.classes.into_iter().flat_map(|class| self.split_off_repetitions(class)).collect()
+        }))
     }
 
     /// The shards that have yet to come to the cohort's switch.
@@ -28,6 +35,17 @@ impl<'a> Draft<'a> {
         } else if let Some(ddl) = class.logged_ddl() {
             log.append(&cohort.shards(), ddl);
         }
+    }
+
+    /// Whether the DDL may cut values, and the shards differ in what they would repeat. The target can be narrowed only
+    /// for all of them at once, so separate cohorts would wait for each other.
+    fn must_cut_together(&self, cohort: &Cohort<'_>) -> bool {
+        let log = &self.record.history.ddl_log;
+        let repeated = cohort.classes.iter().flat_map(|class| {
+            let ddl = class.logged_ddl();
+            class.waiters.iter().map(move |waiter| log.repeated_by(&waiter.ticket.shard, ddl.as_ref()?))
+        });
+        cohort.classes.iter().any(|class| !class.ddl.cut.is_empty()) && BTreeSet::from_iter(repeated).len() > 1
     }
 
     fn split_off_repetitions(&self, class: ShardClass<'a>) -> Vec<ShardClass<'a>> {
