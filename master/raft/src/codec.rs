@@ -103,11 +103,14 @@ fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
 /// Reads the next value. A part that its type does not know is an error.
 fn read<T: DeserializeOwned>(what: &'static str, bytes: &mut &[u8]) -> Result<T, Corrupt> {
     let mut unknown = None;
-    let mut deserializer = rmp_serde::Deserializer::new(&mut *bytes);
-    let value = serde_ignored::deserialize(&mut deserializer, |path| {
+    let mut note_unknown = |path: serde_ignored::Path<'_>| {
         unknown.get_or_insert_with(|| path.to_string());
-    })
-    .map_err(|error| Corrupt::Unreadable { what, reason: error.to_string() })?;
+    };
+    let mut decoder = rmp_serde::Deserializer::new(&mut *bytes);
+    let decoder = serde_ignored::Deserializer::new(&mut decoder, &mut note_unknown);
+    // Without the type erasure, both deserializers are compiled again for each of the state's hundreds of visitors.
+    let value = erased_serde::deserialize(&mut <dyn erased_serde::Deserializer>::erase(decoder))
+        .map_err(|error| Corrupt::Unreadable { what, reason: error.to_string() })?;
     match unknown {
         None => Ok(value),
         Some(field) => Err(Corrupt::Unknown { what, field }),
