@@ -24,7 +24,8 @@ mod missing;
 mod tests;
 
 pub use self::{
-    duty::{Duty, Need, Platform, Scope},
+    duty::{Duty, Need, Scope},
     grants::Grants,
     missing::{Databases, Missing},
 };
+pub use crate::server::Platform;

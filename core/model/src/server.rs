@@ -7,7 +7,7 @@ mod provider;
 mod run;
 
 pub use self::{
-    facts::{ServerFacts, ServerIdentity},
+    facts::{Platform, ServerFacts, ServerIdentity},
     provider::Provider,
     run::ServerRun,
 };

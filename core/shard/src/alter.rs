@@ -2,12 +2,13 @@
 //! given statements produce. The lock needs this when no shard's own DDL fits the target: of `ADD a INT, DROP b`, only
 //! the ADD may run while other shards still write `b`.
 
+use dm_ddl::SqlMode;
 use dm_ddl::table::{IndexKind, Table, print};
 use dm_ddl::tracker::Tracker;
-use dm_ddl::{ParseContext, Piece, SqlMode, pieces};
+use dm_model::TableName;
 use dm_model::name::quote_identifier;
-use dm_model::{Flavor, TableName};
 
+use crate::ddl::parse;
 use crate::element::{Definition, ElementKey, renamed};
 use crate::history::History;
 
@@ -111,12 +112,6 @@ pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sq
     // plan with the definition that a worker sees.
     reached.forget_implicit_keys();
     Some(reached)
-}
-
-/// Parses a statement into pieces. MariaDB is recognized by its versioned comments.
-pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
-    let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
-    pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()
 }
 
 fn drop_clause(old: &Definition, new: &Definition) -> Option<String> {

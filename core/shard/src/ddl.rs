@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, DataType, DefaultValue, ForeignKey, Index, Table, plain_words};
 
-pub(crate) use self::text::Text;
+pub(crate) use self::text::{Text, parse};
 use crate::column;
 use crate::element::{Definition, ElementKey, is_same_key, renamed};
 use crate::operator::DdlKind;

@@ -3,16 +3,7 @@
 //! MySQL 8.0 and MariaDB 10.5 have split SUPER into smaller privileges. DM asks for the smaller one, and accepts SUPER
 //! where it still implies that one: in every MySQL up to 9.7, and in MariaDB before 11.0.
 
-use crate::{Product, Provider};
-
-/// What determines the privileges that a server knows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Platform {
-    pub product: Product,
-    /// Major, minor and patch. It is ignored for TiDB.
-    pub version: (u16, u16, u16),
-    pub provider: Option<Provider>,
-}
+use crate::{Product, Provider, server::Platform};
 
 /// Something that DM does in a server, and that needs privileges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,16 @@
 use std::collections::BTreeMap;
 
 use super::{Provider, ServerRun};
-use crate::{Flavor, Product, privilege::Platform};
+use crate::{Flavor, Product};
+
+/// What determines the privileges that a server knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Platform {
+    pub product: Product,
+    /// Major, minor and patch. It is ignored for TiDB.
+    pub version: (u16, u16, u16),
+    pub provider: Option<Provider>,
+}
 
 /// A snapshot of a server's version and global variables.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,11 +13,10 @@ use dm_ddl::create_table::{Element as Listed, TableOption};
 use dm_ddl::index::Constraint;
 use dm_ddl::statement::{Body, TableRole};
 use dm_ddl::table::{Index, plain_words};
-use dm_ddl::{Piece, SqlMode};
-use dm_model::TableName;
+use dm_ddl::{ParseContext, Piece, SqlMode, pieces};
 use dm_model::name::quote_identifier;
+use dm_model::{Flavor, TableName};
 
-use crate::alter::parse;
 use crate::element::ElementKey;
 
 #[derive(Debug, Default)]
@@ -217,4 +216,10 @@ impl Text {
         self.add_opaque(sql);
         self.danger = Some(danger);
     }
+}
+
+/// Parses a statement into pieces. MariaDB is recognized by its versioned comments.
+pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
+    let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
+    pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()
 }

@@ -10,8 +10,9 @@ use std::collections::BTreeSet;
 use dm_ddl::table::Table;
 
 use super::{CohortObstacle, DdlAuthority, Draft, TargetStatements};
-use crate::alter::{Alter, follow, parse};
+use crate::alter::{Alter, follow};
 use crate::cohort::{Cohort, Waiter};
+use crate::ddl::parse;
 use crate::element::{Definition, ElementKey};
 use crate::operator::DdlKind;
 

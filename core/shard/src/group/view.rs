@@ -6,9 +6,9 @@ use dm_ddl::{EventKind, Piece};
 use dm_model::TableName;
 
 use super::{Group, TaskSettings};
-use crate::alter::parse;
 use crate::cohort::Cohort;
 use crate::ddl::Text;
+use crate::ddl::parse;
 use crate::draft::{CohortObstacle, Draft, WaitCause};
 use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};

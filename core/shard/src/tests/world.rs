@@ -9,8 +9,9 @@ use dm_ddl::table::{Column, DataType, Table, parse_create};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
 use serde::Serialize;
 
-use crate::alter::{follow, parse};
+use crate::alter::follow;
 use crate::ddl::STRICT;
+use crate::ddl::parse;
 use crate::{Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict};
 
 type Row = BTreeMap<String, String>;
