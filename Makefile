@@ -56,7 +56,7 @@ test: setup
 	@tests/run quick $(TEST_ARGS)
 
 # Every test, on every version of the servers. TEST_ARGS=name runs those whose name contains it.
-## Start: Run every test, on every version of the servers
+## Start: Run every test, on every version of the servers; PART=3/8 runs one part
 test-all: setup
 	@tests/run all $(TEST_ARGS)
 
