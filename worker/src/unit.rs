@@ -60,7 +60,7 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
 
 async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
     if resolved.config.mode == TaskMode::Dump {
-        return Box::pin(dm_copy::dump::run(context, resolved, stop)).await;
+        return dm_copy::dump::run(context, resolved, stop).await;
     }
     let mut n_lost = 0;
     loop {
@@ -145,7 +145,7 @@ async fn run_units(
     copier.may_use_binlog =
         ownership.config.mode == TaskMode::Full && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
     if ownership.config.mode.has_load() {
-        Box::pin(copier.begin(&mut ownership, stop)).await?;
+        copier.begin(&mut ownership, stop).await?;
         dm_subtask::fail_point::pass("unit-change");
     }
     let ownership = Arc::new(ownership);

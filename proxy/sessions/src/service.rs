@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpListener, TcpStream},
@@ -37,30 +38,33 @@ impl Service {
 
     /// Serves until `drain`. Then it closes the listener, ends each session once it has no transaction, lock or
     /// temporary table, and returns after the last. A cutover goes first. Dropping the future closes all sessions.
-    pub async fn run(self, drain: CancellationToken) {
-        let Self { listener, shared } = self;
-        let logins = Arc::new(Semaphore::new(MAX_LOGINS));
-        let mut tasks = JoinSet::new();
-        loop {
-            let accept = async { (logins.clone().acquire_owned().await, listener.accept().await) };
-            tokio::select! {
-                biased;
-                () = drain.cancelled() => break,
-                Some(result) = tasks.join_next() => log_panic(result),
-                (Ok(permit), accepted) = accept => match accepted {
-                    Ok((socket, address)) => drop(tasks.spawn(serve(shared.clone(), socket, address, permit))),
-                    Err(error) => {
-                        warn!(%error, "cannot accept a connection");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+    // The box keeps the code of the sessions in this crate, which is optimised for speed.
+    pub fn run(self, drain: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { listener, shared } = self;
+            let logins = Arc::new(Semaphore::new(MAX_LOGINS));
+            let mut tasks = JoinSet::new();
+            loop {
+                let accept = async { (logins.clone().acquire_owned().await, listener.accept().await) };
+                tokio::select! {
+                    biased;
+                    () = drain.cancelled() => break,
+                    Some(result) = tasks.join_next() => log_panic(result),
+                    (Ok(permit), accepted) = accept => match accepted {
+                        Ok((socket, address)) => drop(tasks.spawn(serve(shared.clone(), socket, address, permit))),
+                        Err(error) => {
+                            warn!(%error, "cannot accept a connection");
+                            sleep(ACCEPT_PAUSE).await;
+                        }
+                    },
+                }
             }
-        }
-        drop(listener);
-        shared.order(|registry| registry.is_draining = true);
-        while let Some(result) = tasks.join_next().await {
-            log_panic(result);
-        }
+            drop(listener);
+            shared.order(|registry| registry.is_draining = true);
+            while let Some(result) = tasks.join_next().await {
+                log_panic(result);
+            }
+        })
     }
 }
 

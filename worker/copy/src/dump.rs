@@ -26,6 +26,7 @@ use dm_subtask::{
     end::{Stop, UnitEnd},
     status::{LoadView, UnitView},
 };
+use futures::future::BoxFuture;
 use tokio::{task::JoinSet, time::timeout};
 use tracing::{info, warn};
 
@@ -36,34 +37,36 @@ use crate::{REPORT_EVERY, error::Error, options::CopyOptions, progress::CopyMete
 const DISCARD_LIMIT: Duration = Duration::from_secs(5);
 
 /// Writes the dump, unless an earlier owner has completed it.
-pub async fn run(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
-    context.cell.announce(|view| {
-        view.unit = Some(UnitKind::Dump);
-        view.unit_view = UnitView::Load(LoadView::default());
-    });
-    let address = match resolved.config.load.address() {
-        Ok(address) => address,
-        Err(error) => return UnitEnd::Failed(Report::of(&error, Retry::Never).into()),
-    };
-    let mut uncommitted = None;
-    let dump = async {
-        let storage = Storage::open(&address).map_err(dm_dump::Error::from)?;
-        Box::pin(dump(context, resolved, storage, &mut uncommitted)).await
-    };
-    let end = tokio::select! {
-        biased;
-        () = stop.requested() => UnitEnd::Drained,
-        dumped = dump => match dumped {
-            Ok(()) => UnitEnd::Finished,
-            Err(error) => UnitEnd::Failed(Report::of(&error, error.retry()).into()),
-        },
-    };
-    if let Some(attempt) = uncommitted
-        && let Ok(Err(error)) = timeout(DISCARD_LIMIT, attempt.discard()).await
-    {
-        warn!(error = %Chain(&error), "cannot delete the files of the interrupted dump");
-    }
-    end
+pub fn run<'a>(context: &'a UnitContext, resolved: &'a ResolvedSubtask, stop: &'a Stop) -> BoxFuture<'a, UnitEnd> {
+    Box::pin(async move {
+        context.cell.announce(|view| {
+            view.unit = Some(UnitKind::Dump);
+            view.unit_view = UnitView::Load(LoadView::default());
+        });
+        let address = match resolved.config.load.address() {
+            Ok(address) => address,
+            Err(error) => return UnitEnd::Failed(Report::of(&error, Retry::Never).into()),
+        };
+        let mut uncommitted = None;
+        let dump = async {
+            let storage = Storage::open(&address).map_err(dm_dump::Error::from)?;
+            Box::pin(dump(context, resolved, storage, &mut uncommitted)).await
+        };
+        let end = tokio::select! {
+            biased;
+            () = stop.requested() => UnitEnd::Drained,
+            dumped = dump => match dumped {
+                Ok(()) => UnitEnd::Finished,
+                Err(error) => UnitEnd::Failed(Report::of(&error, error.retry()).into()),
+            },
+        };
+        if let Some(attempt) = uncommitted
+            && let Ok(Err(error)) = timeout(DISCARD_LIMIT, attempt.discard()).await
+        {
+            warn!(error = %Chain(&error), "cannot delete the files of the interrupted dump");
+        }
+        end
+    })
 }
 
 /// `uncommitted` holds the attempt for as long as its files may be discarded.

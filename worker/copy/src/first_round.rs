@@ -20,6 +20,7 @@ use dm_subtask::{
     status::{LoadView, UnitView},
     target::writer::WriteRefusal,
 };
+use futures::future::BoxFuture;
 use mysql_async::Conn;
 use tracing::{info, warn};
 
@@ -35,18 +36,20 @@ impl Copier {
     ///
     /// # Errors
     /// Also `UnitEnd::Drained` after a stop. The next run continues with what is committed.
-    pub async fn begin(&self, ownership: &mut Ownership, stop: &Stop) -> Result<(), EarlyEnd> {
-        let mut round = Round::new(self, ownership, stop, RoundKind::First)?;
-        round.rows.clone_from(&ownership.takeover.taken.rows);
-        let copy = stop.kill.run_until_cancelled(Box::pin(round.run_first())).await;
-        let (copy, Round { rows, is_doubtful, .. }) = (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
-        if is_doubtful {
-            let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy's progress rows are read again");
-            return Err(EarlyEnd::TakeOverAgain(report));
-        }
-        ownership.know_rows(&rows);
-        ownership.copy = Some(copy);
-        Ok(())
+    pub fn begin<'a>(&'a self, ownership: &'a mut Ownership, stop: &'a Stop) -> BoxFuture<'a, Result<(), EarlyEnd>> {
+        Box::pin(async move {
+            let mut round = Round::new(self, ownership, stop, RoundKind::First)?;
+            round.rows.clone_from(&ownership.takeover.taken.rows);
+            let copy = stop.kill.run_until_cancelled(Box::pin(round.run_first())).await;
+            let (copy, Round { rows, is_doubtful, .. }) = (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
+            if is_doubtful {
+                let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy's progress rows are read again");
+                return Err(EarlyEnd::TakeOverAgain(report));
+            }
+            ownership.know_rows(&rows);
+            ownership.copy = Some(copy);
+            Ok(())
+        })
     }
 }
 

@@ -6,6 +6,8 @@
 //!
 //! A task that reads no binlog keeps its first view for as long as it can.
 //!
+//! The entry points return a `BoxFuture`, so that their code is compiled here, once and for speed (docs/development/build.md).
+//!
 //! Read in this order: `view`, `plan`, `round`, `copy`, `first_round`. dm-copy-plan has the rules.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]

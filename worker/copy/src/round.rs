@@ -35,6 +35,7 @@ use dm_subtask::{
     },
 };
 use dm_translate::Feature;
+use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
@@ -55,26 +56,28 @@ pub(super) enum RoundEnd {
     Again(Option<Error>),
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
     /// Copies unfinished chunks of `tables` through the progress rows `rows`. Their stream must be closed, with exactly
     /// the view's position stored (exactly-once.md rule 11). Returns whether the copy has advanced.
     ///
     /// # Errors
     /// Also `UnitEnd::Drained` after a stop. A commit may then still be in flight, until `rows` are closed.
-    pub async fn copy(
+    pub fn copy(
         mut self,
         view: View,
-        tables: &BTreeSet<TableName>,
+        tables: &'a BTreeSet<TableName>,
         rows: Vec<ProgressRow>,
-    ) -> Result<bool, EarlyEnd> {
-        self.rows = rows;
-        self.load_stored(&mut self.target_conn().await?).await?;
-        let before = self.ledger().clone();
-        let end = Box::pin(self.run(view, tables)).await?;
-        match (end, *self.ledger() != before) {
-            (RoundEnd::Again(Some(error)), false) => Err(Report::of(&error, Retry::Backoff).into()),
-            (RoundEnd::Again(_) | RoundEnd::Complete, has_advanced) => Ok(has_advanced),
-        }
+    ) -> BoxFuture<'a, Result<bool, EarlyEnd>> {
+        Box::pin(async move {
+            self.rows = rows;
+            self.load_stored(&mut self.target_conn().await?).await?;
+            let before = self.ledger().clone();
+            let end = Box::pin(self.run(view, tables)).await?;
+            match (end, *self.ledger() != before) {
+                (RoundEnd::Again(Some(error)), false) => Err(Report::of(&error, Retry::Backoff).into()),
+                (RoundEnd::Again(_) | RoundEnd::Complete, has_advanced) => Ok(has_advanced),
+            }
+        })
     }
 
     /// A round for all tables of the source, before replication has begun.
@@ -82,7 +85,7 @@ impl Round<'_> {
         if self.follows_binlog && self.splits.is_empty() {
             self.split(None).await?;
         }
-        let view = match self.unless_stopped(Box::pin(self.open_view(None))).await? {
+        let view = match self.unless_stopped(self.open_view(None)).await? {
             Err(error) if error.retry() == Retry::Backoff => return Ok(self.interrupted(Some(error))),
             opened => opened?,
         };

@@ -14,6 +14,7 @@ use dm_model::TableName;
 use dm_mysql::schema;
 use dm_store::fence::chunk;
 use dm_subtask::{end::EarlyEnd, ownership::Ownership, status::StatusCell};
+use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -52,15 +53,17 @@ impl View {
     ///
     /// # Errors
     /// The table cannot be translated or created.
-    pub async fn ensure_target(
-        &self,
-        ownership: &Ownership,
-        table: &TableName,
-        target: &TableName,
-    ) -> Result<Table, EarlyEnd> {
-        let (create_sql, _) = self.table_defs.get(table).ok_or_else(|| Error::Altered { table: table.clone() })?;
-        Ok(Box::pin(target::ensure_table(target::Wanted { table, create_sql: create_sql.clone(), target }, ownership))
-            .await?)
+    pub fn ensure_target<'a>(
+        &'a self,
+        ownership: &'a Ownership,
+        table: &'a TableName,
+        target: &'a TableName,
+    ) -> BoxFuture<'a, Result<Table, EarlyEnd>> {
+        Box::pin(async move {
+            let (create_sql, _) = self.table_defs.get(table).ok_or_else(|| Error::Altered { table: table.clone() })?;
+            let wanted = target::Wanted { table, create_sql: create_sql.clone(), target };
+            Ok(Box::pin(target::ensure_table(wanted, ownership)).await?)
+        })
     }
 }
 
@@ -75,11 +78,14 @@ impl Round<'_> {
     ///
     /// # Errors
     /// The source's tables cannot be listed, or a stop is requested.
-    pub async fn split_unplanned(&mut self, tables: &BTreeSet<TableName>) -> Result<(), EarlyEnd> {
-        let ledger = Ledger::new(chunk::load_unfinished(&mut self.target_conn().await?, &self.ownership.target).await?);
-        let is_unplanned = |it: &&TableName| ledger.is_unplanned(it) || ledger.must_begin_again(it);
-        let tables = BTreeSet::from_iter(tables.iter().filter(is_unplanned).cloned());
-        if tables.is_empty() { Ok(()) } else { self.split(Some(&tables)).await }
+    pub fn split_unplanned<'a>(&'a mut self, tables: &'a BTreeSet<TableName>) -> BoxFuture<'a, Result<(), EarlyEnd>> {
+        Box::pin(async move {
+            let ledger =
+                Ledger::new(chunk::load_unfinished(&mut self.target_conn().await?, &self.ownership.target).await?);
+            let is_unplanned = |it: &&TableName| ledger.is_unplanned(it) || ledger.must_begin_again(it);
+            let tables = BTreeSet::from_iter(tables.iter().filter(is_unplanned).cloned());
+            if tables.is_empty() { Ok(()) } else { self.split(Some(&tables)).await }
+        })
     }
 
     pub(crate) async fn split(&mut self, tables: Option<&BTreeSet<TableName>>) -> Result<(), EarlyEnd> {
@@ -108,38 +114,40 @@ impl Round<'_> {
     ///
     /// # Errors
     /// The source cannot be read or locked, or DDL keeps interfering.
-    pub async fn open_view(&self, tables: Option<&BTreeSet<TableName>>) -> Result<View, Error> {
-        let Ownership { source, context, config, .. } = self.ownership;
-        // Replication finds the PREPARE of a later XA transaction, but that of an older one may be purged.
-        if self.kind == RoundKind::First && config.mode.has_sync() {
-            read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
-        }
-        for _ in 0..LIST_TRIES {
-            let before = self.listing(tables).await?;
-            let names = Vec::from_iter(before.statements.keys().cloned());
-            let ReadView { readers, server, location } =
-                open(source, &context.cell, self.options.n_pairs, self.options.consistency, &names).await?;
-            if config.mode.has_sync() && location.is_empty() {
-                return Err(Error::NoBinlog);
+    pub fn open_view<'a>(&'a self, tables: Option<&'a BTreeSet<TableName>>) -> BoxFuture<'a, Result<View, Error>> {
+        Box::pin(async move {
+            let Ownership { source, context, config, .. } = self.ownership;
+            // Replication finds the PREPARE of a later XA transaction, but that of an older one may be purged.
+            if self.kind == RoundKind::First && config.mode.has_sync() {
+                read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
             }
-            let (opened_at, after, mut table_defs) = (Instant::now(), self.listing(tables).await?, BTreeMap::new());
-            for (name, sql) in after.statements {
-                let (Some(earlier), table_def) = (before.statements.get(&name), source::parse(&name, &sql)?) else {
-                    continue;
-                };
-                // The texts also differ by the AUTO_INCREMENT counter.
-                let is_same = *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
-                if is_same && before.tables[&name].identity == after.tables[&name].identity {
-                    table_defs.insert(name, (sql, table_def));
+            for _ in 0..LIST_TRIES {
+                let before = self.listing(tables).await?;
+                let names = Vec::from_iter(before.statements.keys().cloned());
+                let ReadView { readers, server, location } =
+                    open(source, &context.cell, self.options.n_pairs, self.options.consistency, &names).await?;
+                if config.mode.has_sync() && location.is_empty() {
+                    return Err(Error::NoBinlog);
                 }
+                let (opened_at, after, mut table_defs) = (Instant::now(), self.listing(tables).await?, BTreeMap::new());
+                for (name, sql) in after.statements {
+                    let (Some(earlier), table_def) = (before.statements.get(&name), source::parse(&name, &sql)?) else {
+                        continue;
+                    };
+                    // The texts also differ by the AUTO_INCREMENT counter.
+                    let is_same = *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
+                    if is_same && before.tables[&name].identity == after.tables[&name].identity {
+                        table_defs.insert(name, (sql, table_def));
+                    }
+                }
+                if tables.is_some() || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2] {
+                    let position = SnapshotPosition { server, location };
+                    return Ok(View { position, readers, opened_at, tables: after.tables, table_defs });
+                }
+                info!("tables came, went or changed while the view was opened; opening another");
             }
-            if tables.is_some() || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2] {
-                let position = SnapshotPosition { server, location };
-                return Ok(View { position, readers, opened_at, tables: after.tables, table_defs });
-            }
-            info!("tables came, went or changed while the view was opened; opening another");
-        }
-        Err(Error::ListMoves)
+            Err(Error::ListMoves)
+        })
     }
 
     /// Reads from the server that has the view, on a new connection because the wait for a lock may be long.

@@ -131,7 +131,7 @@ impl CopyJob {
         // These tokens are never cancelled: the job is dropped instead.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let round = Round::new(&self.copier, &self.ownership, &stop, RoundKind::Repair)?;
-        let mut view = Box::pin(round.open_view(Some(&fk_group.iter().cloned().collect()))).await?;
+        let mut view = round.open_view(Some(&fk_group.iter().cloned().collect())).await?;
         if let Some(plan) = plans.iter().find(|plan| view.table_def(&plan.due.row.table) != plan.source.as_ref()) {
             return Err(not_now(format!("{} was altered in the source meanwhile", plan.due.row.table)));
         }

@@ -18,6 +18,7 @@ use dm_model::{
     gtid::mysql,
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, gtid_check};
+use futures::future::BoxFuture;
 use mysql_async::{GnoInterval, Sid};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -109,23 +110,26 @@ fn stable_hash(text: &str) -> u64 {
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
-pub async fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) {
-    let mut relay_error = None;
-    let stream = async {
-        let (stream, server_uuid) = Box::pin(open(&request, &mut relay_error)).await?;
-        let _closed = events.send(FromSource::Started { location: request.location.clone(), server_uuid }).await;
-        forward(stream, &request.is_relayed, &events).await
-    };
-    let ended = tokio::select! {
-        biased;
-        () = events.closed() => return,
-        ended = stream => ended,
-    };
-    let Err(report) = ended else { return };
-    // What the source lacks may be in the relay log that could not be read.
-    let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
-    // the driver may have ended already
-    let _ = events.send(FromSource::Ended(report)).await;
+// The box keeps the loop over all events in this crate, which is optimised for speed.
+pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut relay_error = None;
+        let stream = async {
+            let (stream, server_uuid) = Box::pin(open(&request, &mut relay_error)).await?;
+            let _closed = events.send(FromSource::Started { location: request.location.clone(), server_uuid }).await;
+            forward(stream, &request.is_relayed, &events).await
+        };
+        let ended = tokio::select! {
+            biased;
+            () = events.closed() => return,
+            ended = stream => ended,
+        };
+        let Err(report) = ended else { return };
+        // What the source lacks may be in the relay log that could not be read.
+        let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
+        // the driver may have ended already
+        let _ = events.send(FromSource::Ended(report)).await;
+    })
 }
 
 /// Passes events on until the driver has ended.

@@ -54,7 +54,7 @@ impl RoundTask {
             info!("replication has not reached the view exactly and in time; the copy needs another one");
             return Ok(false);
         };
-        let copied = Box::pin(round.copy(view, &tables, rows)).await;
+        let copied = round.copy(view, &tables, rows).await;
         fail_point::pass("round-end");
         copied
     }
