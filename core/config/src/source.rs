@@ -123,7 +123,10 @@ impl SourceConfig {
 
     /// Whether a source file has `enable-relay: true`. Unlike [`parse`](Self::parse), it compiles no filters.
     pub fn enables_relay(text: &str) -> bool {
-        text.contains("enable-relay") && yaml::parse(text).is_ok_and(|raw: raw::Source| raw.enable_relay == Some(true))
+        // The leader asks for every source of a worker whenever it sends assignments, so the usual spellings of "no"
+        // are recognized without parsing.
+        let is_off = !text.contains("enable-relay") || text.lines().any(|line| line == "enable-relay: false");
+        !is_off && yaml::parse(text).is_ok_and(|raw: raw::Source| raw.enable_relay == Some(true))
     }
 
     /// The parsed `relay-dir`, with its credentials decrypted.

@@ -95,3 +95,10 @@ fn every_bad_value_has_its_code() {
         assert_eq!(code(&text), number, "{text}");
     }
 }
+
+#[test]
+fn only_a_true_enable_relay_enables_the_relay_log() {
+    let enables = |line: &str| SourceConfig::enables_relay(&format!("source-id: s\nfrom: {{host: h}}\n{line}\n"));
+    assert!(enables("enable-relay: true") && enables("# enable-relay: false\nenable-relay: true"));
+    assert!(!enables("") && !enables("enable-relay: false") && !enables("# enable-relay: true"));
+}

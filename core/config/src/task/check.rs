@@ -79,7 +79,8 @@ fn name_patterns(
     given: Option<Vec<String>>,
     default: &str,
 ) -> Result<Vec<String>, Error> {
-    let given = given.filter(|patterns| !patterns.is_empty()).unwrap_or_else(|| vec![default.to_owned()]);
+    // The defaults are valid and anchored. Compiling them would take longer than parsing a typical task file.
+    let Some(given) = given.filter(|patterns| !patterns.is_empty()) else { return Ok(vec![default.to_owned()]) };
     let check = |pattern: String| {
         let start = if pattern.starts_with('^') { "" } else { "^" };
         let end = if pattern.ends_with('$') { "" } else { "$" };
