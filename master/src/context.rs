@@ -2,6 +2,7 @@
 
 pub mod access;
 mod cutovers;
+pub(crate) mod destinations;
 pub mod operator_pod;
 pub mod task_lock;
 
@@ -27,6 +28,7 @@ use tonic::transport::Channel;
 use self::{
     access::{Access, AccessOptions},
     cutovers::Cutovers,
+    destinations::Destinations,
     task_lock::Latches,
 };
 use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
@@ -62,6 +64,7 @@ pub struct Shared {
     pub(crate) traffic: BTreeMap<String, dm_traffic::Commands>,
     pub prechecks: Prechecks,
     pub(crate) cutovers: Cutovers,
+    pub(crate) destinations: Destinations,
     /// What this process knows as a leader; `None` while it does not lead.
     pub leading: watch::Sender<Option<Arc<LeaderState>>>,
     dialer: Dialer,
@@ -101,6 +104,7 @@ impl Context {
                 traffic,
                 prechecks: Prechecks::default(),
                 cutovers: Cutovers::default(),
+                destinations: Destinations::default(),
                 leading: watch::Sender::new(None),
                 dialer: Dialer::new(ChannelLimits::default(), tls),
                 channels: Mutex::new(HashMap::new()),

@@ -5,6 +5,8 @@
 //!
 //! A table without a route keeps its name. `allowed` is the block-allow list.
 
+use std::collections::BTreeSet;
+
 use dm_model::TableName;
 
 use crate::{
@@ -37,6 +39,18 @@ impl Router {
         } else {
             Reachability::None
         }
+    }
+
+    /// The lower-case names of all target databases in which [`way_to`](Self::way_to) can find a table, and possibly
+    /// more. `None` if `allowed` does not list its databases by name.
+    pub fn target_schemas(&self, allowed: &BlockAllowList) -> Option<BTreeSet<String>> {
+        let unrouted = match allowed.named_schemas() {
+            Some(schemas) => schemas,
+            None => allowed.named_tables()?.into_iter().map(|name| name.schema).collect(),
+        };
+        let rules = self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules);
+        let routed = rules.map(|rule| &rule.target_schema);
+        Some(routed.chain(&unrouted).map(|schema| schema.to_lowercase()).collect())
     }
 
     /// Whether `parent`, which a foreign key in the target references, certainly has the same name in the source.

@@ -88,6 +88,11 @@ fn no_table_comes_by_a_way_that_there_is_not() {
             let router = router(&rules);
             for (dbs, tables) in DBS.iter().flat_map(|dbs| TABLES.iter().map(move |tables| (dbs, tables))) {
                 let allowed = allowed(dbs, tables);
+                if let Some(schemas) = router.target_schemas(&allowed) {
+                    for name in names.iter().filter(|name| !schemas.contains(&name.schema)) {
+                        assert_eq!(router.way_to(name, &allowed), Reachability::None, "{rules:?} {dbs:?} {name}");
+                    }
+                }
                 for name in names.iter().filter(|name| allowed.allows_table(name)) {
                     let Ok(to) = router.route_table(name, "") else { continue };
                     let way = router.way_to(&to.table, &allowed);
@@ -101,6 +106,17 @@ fn no_table_comes_by_a_way_that_there_is_not() {
             }
         }
     }
+}
+
+#[test]
+fn target_databases_are_listed_unless_a_pattern_selects_the_source_databases() {
+    let listed = |dbs: &[&str], tables: &[(&str, &str)]| {
+        router(&["a.o -> Shop.orders"]).target_schemas(&allowed(dbs, tables)).map(|all| Vec::from_iter(all).join(" "))
+    };
+    assert_eq!(listed(&["a", "B"], &[]).as_deref(), Some("a b shop"));
+    assert_eq!(listed(&[], &[("a", "o")]).as_deref(), Some("a shop"));
+    assert_eq!(listed(&["a*"], &[]), None);
+    assert_eq!(listed(&[], &[]), None);
 }
 
 #[test]

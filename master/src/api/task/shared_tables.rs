@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -13,12 +14,15 @@ use dm_model::{TableName, TaskName, human};
 use dm_mysql::inspector::Inspector;
 use dm_precheck::{Check, Finding};
 use dm_state::State;
-use tokio::time::timeout;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
-    context::Context,
+    context::{
+        Context,
+        destinations::{Destination, TargetTables},
+    },
     error::Error,
-    leader::fence::{config_with_target, stored_epoch},
+    leader::fence::{config_of, stored_epoch},
     tables,
 };
 
@@ -33,18 +37,19 @@ impl SharedTables {
     /// Asks only the servers of tasks whose rules could lead to one of the subtask's target tables.
     pub(crate) async fn of(context: &Context, state: &State, own: &SubtaskConfig) -> Result<Self, Error> {
         let mut shared = Self::default();
-        let others = state.subtasks().filter(|it| it.id.task != own.id.task && own.mode.has_target());
-        let others: Vec<_> = others.filter_map(|it| config_with_target(context, state, &it.id).ok()).collect();
+        let others = if own.mode.has_target() { destinations(context, state, &own.id.task).await? } else { Vec::new() };
         if others.is_empty() {
             return Ok(shared);
         }
         let ours = routes(own).await?;
-        for other in others {
-            let rules = other.rules()?;
-            let mut targets: BTreeSet<&TableName> = ours.values().collect();
-            targets
-                .retain(|it| rules.router.way_to(it, &rules.block_allow) != dm_rules::reachability::Reachability::None);
-            if targets.is_empty() || !has_same_target(context, own, &other).await {
+        let our_targets = TargetTables::new(ours.values());
+        for destination in others {
+            let mut targets = destination.reachable(&our_targets);
+            if targets.is_empty() {
+                continue;
+            }
+            let Ok(other) = config_of(context, state, &destination.subtask) else { continue };
+            if !has_same_target(context, own, &other).await {
                 continue;
             }
             // If its tables cannot be listed, its rules decide.
@@ -91,6 +96,13 @@ pub(super) async fn warning(context: &Context, state: &State, subtasks: &[Subtas
 pub(crate) fn target_of(subtask: &SubtaskConfig, table: &TableName) -> Result<TableName, Error> {
     let routed = subtask.rules()?.router.route_table(table, subtask.id.source.as_str());
     Ok(routed.map_err(dm_config::Error::from)?.table)
+}
+
+/// Where the tasks other than `own` can write.
+async fn destinations(context: &Context, state: &State, own: &TaskName) -> Result<Vec<Arc<Destination>>, Error> {
+    let (context, state, own) = (context.clone(), state.clone(), own.clone());
+    let compile = move || context.destinations.of_other_tasks(&state, &own, |id| config_of(&context, &state, id));
+    spawn_blocking(compile).await.map_err(|error| Error::Fatal { reason: error.to_string() })
 }
 
 /// The target of each table that the subtask has migrated or will migrate.
