@@ -6,6 +6,7 @@
 pub mod clients;
 mod digest;
 pub mod limits;
+mod subtasks;
 mod validate;
 mod views;
 
@@ -15,7 +16,7 @@ use std::{
 };
 
 use dm_access::{Rules, audit};
-use dm_model::{MasterName, Revision, SessionId, SourceId, SubtaskId, TaskName, WorkerName};
+use dm_model::{MasterName, Revision, SessionId, SourceId, TaskName, WorkerName};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -38,7 +39,7 @@ pub struct State {
     pub(crate) sessions: Arc<BTreeMap<SessionId, WorkerSession>>,
     pub(crate) sources: Arc<BTreeMap<SourceId, Source>>,
     pub(crate) tasks: Arc<BTreeMap<TaskName, Task>>,
-    pub(crate) subtasks: Arc<BTreeMap<SubtaskId, Subtask>>,
+    pub(crate) subtasks: subtasks::Subtasks,
     pub(crate) meta: Arc<BTreeMap<String, MetaValue>>,
     /// The bytes of all keys and values in `meta`. It could be computed, but a leader needs it at every write.
     pub(crate) meta_bytes: u64,
@@ -120,7 +121,7 @@ impl State {
             sessions: Arc::new(parts.sessions.into_iter().map(|session| (session.id, session)).collect()),
             sources: Arc::new(parts.sources.into_iter().map(|source| (source.id.clone(), source)).collect()),
             tasks: Arc::new(parts.tasks.into_iter().map(|task| (task.name.clone(), task)).collect()),
-            subtasks: Arc::new(parts.subtasks.into_iter().map(|subtask| (subtask.id.clone(), subtask)).collect()),
+            subtasks: parts.subtasks.into_iter().collect(),
             meta_bytes: parts.meta.iter().map(|(key, value)| (key.len() + value.value.len()) as u64).sum(),
             meta: Arc::new(parts.meta.into_iter().collect()),
             clients: Arc::new(clients::Clients::of_list(parts.clients)),

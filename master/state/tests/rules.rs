@@ -247,6 +247,33 @@ fn a_task_grows_by_new_sources_and_is_refused_when_all_exist() {
 }
 
 #[test]
+fn subtasks_are_found_by_task_and_by_source_as_they_come_and_go() {
+    let ids = |found: Vec<&Subtask>| Vec::from_iter(found.into_iter().map(|record| record.id.clone()));
+    let mut world = World::new();
+    world.ok(create(2, &[2, 1], DesiredStage::Running));
+    world.ok(create(1, &[1], DesiredStage::Running));
+    let before = world.state.clone();
+    world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(2), sources: Vec::new() }));
+    assert_eq!(ids(before.subtasks_of_task(&task(2)).collect()), [subtask(2, 1), subtask(2, 2)]);
+    assert_eq!(ids(before.subtasks_of_source(&source(1)).collect()), [subtask(1, 1), subtask(2, 1)]);
+    assert_eq!(ids(world.state.subtasks_of_source(&source(1)).collect()), [subtask(1, 1)]);
+    assert_eq!(world.state.subtasks_of_source(&source(2)).count(), 0);
+    assert_eq!(State::from_parts(world.state.to_parts()).unwrap(), world.state, "a snapshot gives the same indexes");
+}
+
+#[test]
+fn a_change_copies_no_record_of_another_task() {
+    let mut world = World::new();
+    world.ok(create(1, &[1], DesiredStage::Running));
+    world.ok(create(2, &[1], DesiredStage::Running));
+    let before = world.state.clone();
+    world.ok(desired_stage(1, DesiredStage::Paused));
+    let is_shared =
+        |id: dm_model::SubtaskId| std::ptr::eq(before.subtask(&id).unwrap(), world.state.subtask(&id).unwrap());
+    assert!(is_shared(subtask(2, 1)) && !is_shared(subtask(1, 1)));
+}
+
+#[test]
 fn a_task_goes_with_its_last_subtask() {
     let mut world = World::new();
     world.ok(create(1, &[1, 2], DesiredStage::Running));

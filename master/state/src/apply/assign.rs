@@ -147,7 +147,7 @@ impl Transition for Release {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         change.touch_subtask(&self.subtask);
-        if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&self.subtask) {
+        if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
             subtask.owner = None;
         }
         Ok(Reply::Done)
@@ -164,7 +164,7 @@ impl Transition for FenceOff {
         let epoch = change.epoch();
         let mut granted = Vec::new();
         for id in ids {
-            if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&id) {
+            if let Some(subtask) = change.state.subtasks.get_mut(&id) {
                 if let Some(owner) = subtask.owner.take() {
                     subtask.unfenced = Some(owner.epoch);
                 }
@@ -193,7 +193,7 @@ impl Transition for ConfirmFence {
             });
         }
         change.touch_subtask(&self.subtask);
-        if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&self.subtask) {
+        if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
             subtask.unfenced = None;
         }
         Ok(Reply::Done)
@@ -238,7 +238,7 @@ impl StateUpdate<'_> {
         }
         self.disown(id);
         let revision = self.index();
-        if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
+        if let Some(subtask) = self.state.subtasks.get_mut(id) {
             subtask.desired_revision = revision;
         }
         self.grant_if_placed(id)
@@ -247,7 +247,7 @@ impl StateUpdate<'_> {
     fn disown(&mut self, id: &SubtaskId) {
         let Some(owner) = self.state.subtasks.get(id).and_then(|subtask| subtask.owner) else { return };
         self.touch_subtask(id);
-        if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
+        if let Some(subtask) = self.state.subtasks.get_mut(id) {
             subtask.owner = None;
             subtask.unfenced = Some(owner.epoch);
         }
@@ -264,7 +264,7 @@ impl StateUpdate<'_> {
         }
         let epoch = self.epoch();
         self.touch_subtask(id);
-        let subtask = Arc::make_mut(&mut self.state.subtasks).get_mut(id)?;
+        let subtask = self.state.subtasks.get_mut(id)?;
         subtask.owner = Some(OwnershipRecord { epoch, session });
         subtask.last_epoch = epoch;
         Some(Grant { subtask: id.clone(), epoch })

@@ -150,7 +150,7 @@ impl Transition for BumpIncarnation {
             RestoredTasks::Pause => {
                 change.suspend_cutovers();
                 let revision = change.index();
-                for subtask in Arc::make_mut(&mut change.state.subtasks).values_mut() {
+                for subtask in change.state.subtasks.values_mut() {
                     match subtask.desired_stage {
                         DesiredStage::Running => {
                             subtask.desired_stage = DesiredStage::Paused;

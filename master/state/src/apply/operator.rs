@@ -1,6 +1,6 @@
 //! Binlog operators: what to do with single events. They are stored until the owner has used them.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use dm_model::{BinlogPosition, Epoch, SubtaskId};
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ impl Transition for PutOperator {
         }
         let id = OperatorId(change.index());
         change.touch_subtask(&self.subtask);
-        if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&self.subtask) {
+        if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
             subtask.operators.retain(|_, operator| operator.at != self.at);
             subtask.operators.insert(id, Operator { at: self.at, action: self.action });
         }
@@ -124,7 +124,7 @@ impl StateUpdate<'_> {
             return;
         }
         self.touch_subtask(id);
-        if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
+        if let Some(subtask) = self.state.subtasks.get_mut(id) {
             for id in ids {
                 subtask.operators.remove(id);
                 subtask.table_commands.remove(id);

@@ -1,7 +1,5 @@
 //! The progress of subtasks, as their owners report it.
 
-use std::sync::Arc;
-
 use dm_model::{Epoch, Stage, SubtaskId, UnitKind};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +51,7 @@ impl Transition for ReportProgress {
 impl StateUpdate<'_> {
     fn take_report(&mut self, report: ProgressReport) {
         let reported_at = self.metadata.time;
-        let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(&report.subtask) else { return };
+        let Some(subtask) = self.state.subtasks.get_mut(&report.subtask) else { return };
         let known = subtask.progress.take();
         // after a restore the target decides how far the subtask is, so the watermark of an older incarnation does not
         // count

@@ -212,7 +212,7 @@ impl StateUpdate<'_> {
                 self.touched.sources.insert(source.id.clone());
             }
         }
-        for subtask in Arc::make_mut(&mut self.state.subtasks).values_mut() {
+        for subtask in self.state.subtasks.values_mut() {
             if let Some(owner) = subtask.owner.filter(|owner| owner.session == id) {
                 subtask.owner = None;
                 match letting {

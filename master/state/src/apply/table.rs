@@ -48,7 +48,7 @@ impl StateUpdate<'_> {
         // Like epochs, the ids also grow across a restore. The offset keeps them above those of binlog operators.
         let floor = self.epoch().0.saturating_add(1 << Epoch::INDEX_BITS);
         let last = &mut Arc::make_mut(&mut self.state.cluster).last_table_command;
-        let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) else { return };
+        let Some(subtask) = self.state.subtasks.get_mut(id) else { return };
         for command in commands {
             let next = last.unwrap_or(0).max(floor).saturating_add(1);
             *last = Some(next);

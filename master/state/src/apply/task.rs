@@ -160,7 +160,7 @@ impl Transition for CreateTask {
                 operators: BTreeMap::new(),
                 table_commands: BTreeMap::new(),
             };
-            Arc::make_mut(&mut change.state.subtasks).insert(id.clone(), subtask);
+            change.state.subtasks.insert(subtask);
             change.touch_subtask(&id);
             reply.granted.extend(change.grant_if_placed(&id));
             reply.created.push(id);
@@ -221,7 +221,7 @@ impl Transition for DeleteSubtasks {
         let ids = change.select(&self.task, self.sources)?;
         for id in &ids {
             change.touch_subtask(id);
-            Arc::make_mut(&mut change.state.subtasks).remove(id);
+            change.state.subtasks.remove(id);
         }
         if change.state.subtasks_of_task(&self.task).next().is_none() {
             Arc::make_mut(&mut change.state.tasks).remove(&self.task);
@@ -267,7 +267,7 @@ impl Transition for SetDesiredStage {
         let revision = change.index();
         let mut granted = Vec::new();
         for id in &ids {
-            if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(id) {
+            if let Some(subtask) = change.state.subtasks.get_mut(id) {
                 subtask.desired_stage = self.desired_stage;
                 subtask.desired_revision = revision;
             }
@@ -287,7 +287,7 @@ impl Transition for ClearStartTime {
         change.check_epoch(&self.subtask, self.epoch)?;
         if change.state.subtasks.get(&self.subtask).is_some_and(|subtask| subtask.start.is_some()) {
             change.touch_subtask(&self.subtask);
-            if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&self.subtask) {
+            if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
                 subtask.start = None;
             }
         }
@@ -316,7 +316,7 @@ impl StateUpdate<'_> {
 
     fn set_subtask_config(&mut self, id: &SubtaskId, config: &ConfigText) {
         let revision = self.index();
-        if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
+        if let Some(subtask) = self.state.subtasks.get_mut(id) {
             (subtask.config, subtask.config_revision) = (config.clone(), revision);
             self.touch_subtask(id);
         }

@@ -140,11 +140,11 @@ impl State {
     }
 
     pub fn subtasks_of_task(&self, task: &TaskName) -> impl Iterator<Item = &Subtask> {
-        self.subtasks.values().filter(move |subtask| subtask.id.task == *task)
+        self.subtasks.of_task(task)
     }
 
     pub fn subtasks_of_source(&self, source: &SourceId) -> impl Iterator<Item = &Subtask> {
-        self.subtasks.values().filter(move |subtask| subtask.id.source == *source)
+        self.subtasks.of_source(source)
     }
 
     /// What a session has to run: its sources in order, each with the subtasks that it owns. Empty when the session has
