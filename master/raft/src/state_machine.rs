@@ -235,7 +235,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             } else {
                 self.applied.apply(entry)?
             };
-            if self.hashes.is_due(index) {
+            if self.hashes.is_due(index, self.applied.state().subtasks().len()) {
                 self.hashes.compute(index, self.applied.state());
             }
             if let Some(responder) = responder {

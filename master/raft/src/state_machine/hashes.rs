@@ -1,8 +1,8 @@
 //! Hashes of the state at certain indexes, to compare the masters: equal logs must give equal states.
 //!
-//! Every master computes them at the same indexes, while it continues applying entries. At a multiple of [`OFTEN`] the
-//! hash is left out if another one is still being computed. At a multiple of [`ALWAYS`] it is always computed. Only the
-//! last [`KEPT`] are remembered.
+//! Every master computes them at the same indexes, while it continues applying entries. A hash reads the whole state,
+//! so the interval grows with the number of subtasks, and the cost for each entry does not. A hash is left out if another
+//! one is still being computed, except at a multiple of [`ALWAYS`]. Only the last [`KEPT`] are remembered.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use std::{
 
 use dm_state::State;
 
-/// Entries between two hashes, if the cluster is not too busy.
+/// The fewest entries between two hashes.
 const OFTEN: u64 = 64;
 /// Entries between two hashes that are always computed.
 const ALWAYS: u64 = 4096;
@@ -35,9 +35,11 @@ impl Hashes {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the state after the entry at `index` is hashed.
-    pub(crate) fn is_due(&self, index: u64) -> bool {
-        index.is_multiple_of(OFTEN) && (index.is_multiple_of(ALWAYS) || self.under_way.load(Ordering::Relaxed) == 0)
+    /// Whether the state after the entry at `index` is hashed, if it has `n_subtasks`.
+    pub(crate) fn is_due(&self, index: u64, n_subtasks: usize) -> bool {
+        // Every interval is a multiple of the shorter ones, so masters that choose differently still share indexes.
+        let interval = (n_subtasks as u64).clamp(OFTEN, ALWAYS).next_power_of_two();
+        index.is_multiple_of(interval) && (index.is_multiple_of(ALWAYS) || self.under_way.load(Ordering::Relaxed) == 0)
     }
 
     /// Computes a hash in a thread that may take its time.
@@ -71,8 +73,15 @@ mod tests {
         }
         let known = hashes.known();
         assert_eq!((known.len(), known.first_key_value()), (KEPT, Some((&(11 * OFTEN), &11))));
-        assert!(hashes.is_due(OFTEN) && !hashes.is_due(OFTEN + 1));
+        assert!(hashes.is_due(OFTEN, 1) && !hashes.is_due(OFTEN + 1, 1));
         hashes.under_way.store(1, Ordering::Relaxed);
-        assert!(!hashes.is_due(OFTEN) && hashes.is_due(ALWAYS));
+        assert!(!hashes.is_due(OFTEN, 1) && hashes.is_due(ALWAYS, 1));
+    }
+
+    #[test]
+    fn a_larger_state_is_hashed_less_often() {
+        let hashes = Hashes::default();
+        let n_hashes = |n_subtasks| (1..=ALWAYS).filter(|index| hashes.is_due(*index, n_subtasks)).count();
+        assert_eq!([0, 64, 100, 1_000, 100_000].map(n_hashes), [64, 64, 32, 4, 1]);
     }
 }
