@@ -16,6 +16,7 @@ pub(crate) mod task_state;
 use dm_raft::node::LeaderToken;
 use dm_runtime::clock;
 use dm_state::{Command, State, scheduler::Millis};
+use futures::{StreamExt, stream};
 use tokio_util::sync::CancellationToken;
 
 use self::{placements::Placements, progress::ProgressQueue, proxies::Proxies, sessions::Sessions, statuses::Statuses};
@@ -23,6 +24,10 @@ use crate::{
     cluster::{AppliedCommand, Cluster},
     error::Error,
 };
+
+/// How many commands of one [`LeaderState::propose_all`] wait for their commit together. Other proposals queue behind
+/// them.
+const MAX_PIPELINED: usize = 64;
 
 /// What this process knows during one leadership.
 pub struct LeaderState {
@@ -40,6 +45,13 @@ pub struct LeaderState {
 impl LeaderState {
     pub async fn propose(&self, command: Command) -> Result<AppliedCommand, Error> {
         self.cluster.propose_as(self.token, command).await
+    }
+
+    /// Proposes commands without waiting for each commit, so that Raft replicates and syncs them in batches. They must
+    /// not depend on each other, because any of them may fail. The results are in the order of the commands.
+    pub(crate) async fn propose_all(&self, commands: Vec<Command>) -> Vec<Result<AppliedCommand, Error>> {
+        let proposals: Vec<_> = commands.into_iter().map(|command| self.propose(command)).collect();
+        stream::iter(proposals).buffered(MAX_PIPELINED).collect().await
     }
 
     /// The state with everything that was committed before this call.

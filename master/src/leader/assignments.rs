@@ -16,7 +16,7 @@ use dm_state::{
     },
 };
 
-use crate::leader_state::statuses::Statuses;
+use crate::leader_state::statuses::{Reported, Statuses};
 
 /// Subtasks that are finished or must be stopped end here, and so do those of a source that is being moved away. They
 /// are released when the worker does not report them any more.
@@ -94,8 +94,7 @@ pub fn report_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
     for subtask in &mut assignments.subtasks {
         let names = (TaskName::parse(subtask.task.as_str()), SourceId::parse(subtask.source.as_str()));
         if let (Some(former), (Ok(task), Ok(source))) = (&mut subtask.former, names) {
-            let latest = statuses.latest(&SubtaskId::new(task, source));
-            former.seconds_behind = latest.and_then(|latest| latest.seconds_behind());
+            former.seconds_behind = statuses.inspect(&SubtaskId::new(task, source), Reported::seconds_behind).flatten();
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
 use dm_raft::StateChange;
-use dm_state::scheduler::{Balance, Millis, Moves, PlacementStep, SchedulerView, Ttl, moving_sources, plan};
+use dm_state::scheduler::{Balance, LastPlan, Millis, Moves, PlacementStep, Ttl, moving_sources};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{MissedTickBehavior, interval, timeout},
@@ -28,6 +28,7 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_look = now();
     let mut moves = Moves::inherit(moving_sources(&leading.cluster.local()), last_look);
+    let mut last_plan = LastPlan::default();
     loop {
         tokio::select! {
             biased;
@@ -46,7 +47,7 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         look_at_clock(&context, &leading, &mut last_look);
         // an isolated leader must not give up workers that are connected to another one
         if leading.cluster.has_quorum_lease() {
-            let turn = turn(&context, &leading, last_look, &mut moves);
+            let turn = turn(&context, &leading, last_look, &mut moves, &mut last_plan);
             attended(turn, || look_at_clock(&context, &leading, &mut last_look)).await;
         }
     }
@@ -71,7 +72,7 @@ async fn attended(work: impl Future<Output = ()>, mut look: impl FnMut()) {
     }
 }
 
-async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut Moves) {
+async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut Moves, last_plan: &mut LastPlan) {
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
@@ -79,11 +80,17 @@ async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut 
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
     }
-    let plan = plan(&SchedulerView::of(&state, &facts), balance);
-    leading.placements.planned(&plan, balance, !moves.is_empty(), at);
+    let plan = last_plan.update(&state, facts, balance);
+    leading.placements.planned(plan, balance, !moves.is_empty(), at);
     for step in &plan.moves {
         info!(%step, "placing");
-        match leading.propose(step.command()).await {
+    }
+    // A plan has at most one step for each source, so its steps are independent.
+    let commands: Vec<_> = plan.commands().collect();
+    let results = leading.propose_all(commands).await;
+    let mut failure = None;
+    for (step, result) in plan.moves.iter().zip(results) {
+        match result {
             Ok(_) => {
                 context.metrics.placed(step);
                 if let PlacementStep::Expire { .. } = step.step {
@@ -98,11 +105,11 @@ async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut 
             }
             // the state has changed since; the next turn sees it
             Err(Error::Rejected(rejection)) => info!(%rejection, "placement was refused"),
-            Err(error) => {
-                info!(error = %Chain(&error), "placement failed");
-                return;
-            }
+            Err(error) => failure = Some(error),
         }
+    }
+    if let Some(error) = failure {
+        info!(error = %Chain(&error), "placement failed");
     }
 }
 

@@ -72,8 +72,8 @@ pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, out
 /// Returns the last error.
 async fn propose_all(leading: &LeaderState, commands: Vec<Command>) -> Option<Error> {
     let mut failure = None;
-    for command in commands {
-        match leading.propose(command).await {
+    for result in leading.propose_all(commands).await {
+        match result {
             // The webhook's sender has changed the timeline meanwhile.
             Ok(_) | Err(Error::Rejected(Rejection::MetaDiffers { .. })) => {}
             Err(error) => failure = Some(error),

@@ -7,6 +7,8 @@
 //!
 //! The *key* is the one that decrypts passwords in configuration files.
 
+mod in_flight;
+
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{SessionId, WorkerName, error::Chain};
@@ -29,6 +31,7 @@ use tokio::{
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
+use self::in_flight::InFlight;
 use super::{LeaderState, assignments, heartbeat, now, reports, version};
 use crate::{
     context::Context,
@@ -190,10 +193,12 @@ async fn converse(
         return WorkerStreamEnd::Broken;
     }
     let mut sent: Option<wire::Assignments> = None;
+    let in_flight = InFlight::default();
     stream.wake.notify_one();
     loop {
+        // Not biased: a long series of changed assignments must not keep heartbeats unread until the lease ends, and a
+        // series of heartbeats must not hold assignments back.
         tokio::select! {
-            biased;
             () = leading.cancel.cancelled() => return WorkerStreamEnd::LetGo,
             () = stream.wake.notified() => {
                 if !leading.sessions.is_current(stream) && leading.cluster.local().session(stream.session).is_some() {
@@ -220,7 +225,7 @@ async fn converse(
             message = inbox.message() => match message {
                 Ok(Some(WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) })) => {
                     leading.sessions.heard(stream, now(), heartbeat.leaving);
-                    let ack = take_heartbeat(context, leading, stream.session, heartbeat);
+                    let ack = take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
                     // when the queue is full, older answers are still being sent
                     if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {
                         return WorkerStreamEnd::Broken;
@@ -245,6 +250,7 @@ fn take_heartbeat(
     context: &Context,
     leading: &Arc<LeaderState>,
     session: SessionId,
+    in_flight: &InFlight,
     message: wire::Heartbeat,
 ) -> LeaderMessage {
     let (state, seq) = (leading.cluster.local(), message.seq);
@@ -255,16 +261,16 @@ fn take_heartbeat(
         leading.progress.put(report);
     }
     let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
+    let commands = in_flight.begin(commands);
     if !commands.is_empty() {
         // in a task of its own: a heartbeat must not wait for a disk
-        let (context_, leading) = (context.clone(), Arc::clone(leading));
+        let (context_, leading, in_flight) = (context.clone(), Arc::clone(leading), in_flight.clone());
         context.tasks.spawn("heartbeat commands", async move {
-            for command in commands {
-                if let Err(error) = leading.propose(command).await {
-                    context_.metrics.worker_event_failed();
-                    debug!(%session, error = %Chain(&error), "a report's command failed, the next heartbeat repeats it");
-                    return;
-                }
+            let results = leading.propose_all(commands.clone()).await;
+            in_flight.finish(&commands);
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                context_.metrics.worker_event_failed();
+                debug!(%session, error = %Chain(&error), "a report's command failed, the next heartbeat repeats it");
             }
         });
     }

@@ -97,11 +97,10 @@ pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
     state
         .subtasks()
         .filter(|subtask| {
-            let latest = statuses.latest(&subtask.id).map(|latest| latest.report);
-            let report = latest.filter(|report| subtask.owner.is_some_and(|owner| owner.epoch == report.epoch));
-            !subtask.finished
-                && subtask.desired_stage != DesiredStage::Stopped
-                && report.is_none_or(|report| !is_settled(&report))
+            let has_settled = statuses.inspect(&subtask.id, |latest| {
+                subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch) && is_settled(&latest.report)
+            });
+            !subtask.finished && subtask.desired_stage != DesiredStage::Stopped && has_settled != Some(true)
         })
         .map(|subtask| subtask.id.source.clone())
         .collect()

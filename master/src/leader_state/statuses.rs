@@ -77,6 +77,11 @@ impl Statuses {
         self.lock().reports.get(id).cloned()
     }
 
+    /// Reads from the latest report without copying it. `read` runs under the lock of all reports.
+    pub(crate) fn inspect<T>(&self, id: &SubtaskId, read: impl FnOnce(&Reported) -> T) -> Option<T> {
+        self.lock().reports.get(id).map(read)
+    }
+
     /// The last reported status of replication, which begins after the first round of the full copy.
     pub(crate) fn replication(&self, id: &SubtaskId) -> Option<dm_proto::pb::SyncStatus> {
         self.latest(id)?.report.shown?.into_message().replication().cloned()

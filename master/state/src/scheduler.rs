@@ -7,6 +7,7 @@
 pub mod departures;
 pub mod expiry;
 pub mod explain;
+mod last_plan;
 mod moves;
 pub mod placement;
 pub mod plan;
@@ -16,6 +17,7 @@ pub use self::{
     departures::Departures,
     expiry::{Expiry, Heard, Millis, Redial, Silence, Ttl, expire_decision},
     explain::{Explanation, explain},
+    last_plan::LastPlan,
     moves::{Moves, moving_sources},
     placement::Choice,
     plan::{Balance, Move, PlacementPlan, PlacementStep, Reason, plan},

@@ -9,7 +9,7 @@ use dm_state::{
     apply::session::SessionTakeover,
     command::*,
     record::*,
-    scheduler::{Balance, Health, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, plan},
+    scheduler::{Balance, Health, LastPlan, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, plan},
 };
 use expect_test::expect;
 use names::*;
@@ -145,6 +145,26 @@ fn a_lost_worker_is_replaced_in_one_entry_and_its_return_moves_nothing() {
         place s0 on w0 (session 13): the former owner has released it
     "#]]
     .assert_eq(&cluster.settle(Balance::AtGap(2)));
+}
+
+#[test]
+fn a_plan_is_computed_again_only_when_an_input_has_changed() {
+    let (mut cluster, mut last) = (Cluster::new(2, 3), LastPlan::default());
+    // A new plan is allocated while the old one exists, so its moves have another address.
+    let mut checked_update = |cluster: &Cluster, balance: Balance| {
+        let plan = last.update(&cluster.state, cluster.facts.clone(), balance);
+        assert_eq!(*plan, cluster.plan(balance));
+        plan.moves.as_ptr()
+    };
+    assert_eq!(checked_update(&cluster, Balance::Never), checked_update(&cluster, Balance::Never));
+    cluster.settle(Balance::Never);
+    checked_update(&cluster, Balance::Never);
+    cluster.set(0, Health::Lost, None);
+    checked_update(&cluster, Balance::Never);
+    cluster.settle(Balance::Never);
+    cluster.open(0);
+    checked_update(&cluster, Balance::Never);
+    checked_update(&cluster, Balance::AtGap(2));
 }
 
 #[test]
