@@ -15,6 +15,7 @@ use dm_runtime::{
     Shutdown, Tasks,
     metrics::Metrics,
     probes, serve, telemetry,
+    threads::Threads,
     tls::{self, Tls},
     token, version,
 };
@@ -82,6 +83,9 @@ fn log_options(config: &ResolvedWorker) -> telemetry::LogOptions {
 
 async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<SecretKey>) -> Result<()> {
     let shutdown = Shutdown::on_signals().context("listen to signals")?;
+    // The lease depends only on these threads, which drive the session's connection and timers, and on the main thread,
+    // which polls the session and runs no task.
+    let session_threads = Threads::start("session", 1).context("start the session's thread")?;
     let tasks = Tasks::new();
     let metrics = Metrics::new();
     let board = Board::new();
@@ -139,7 +143,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     });
     // The session closes only after all subtasks have ended, so that the leader does not reassign one that this worker
     // still writes.
-    let ended = session.run(drained, shutdown.clone()).await;
+    let ended = session_threads.host(session.run(drained, shutdown.clone())).await;
     shutdown.drain.cancel();
     if ended.is_err() {
         shutdown.kill.cancel();

@@ -6,10 +6,12 @@
 use std::{io, num::NonZero, thread, time::Duration};
 
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::Runtime,
     time::{Instant, sleep},
 };
 use tracing::Instrument;
+
+use crate::threads;
 
 /// As many as a full copy has readers. Every running subtask has these threads.
 const MAX_THREADS: usize = 8;
@@ -33,10 +35,7 @@ pub enum Error {
 /// The operating system refuses threads or file descriptors, or `future` panics.
 pub async fn run<T: Send + 'static>(name: &str, future: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
     let n_threads = thread::available_parallelism().map_or(1, NonZero::get).min(MAX_THREADS);
-    let build = || Builder::new_multi_thread().worker_threads(n_threads).thread_name(name).enable_all().build();
-    // Tokio panics if it gets no thread.
-    let built = std::panic::catch_unwind(build).unwrap_or_else(|_| Err(io::ErrorKind::WouldBlock.into()));
-    let runtime = built.map_err(Error::Start)?;
+    let runtime = threads::build(name, n_threads).map_err(Error::Start)?;
     let (task, metrics) = (runtime.spawn(future.in_current_span()), runtime.metrics());
     let _runtime = ShutdownOnDrop(Some(runtime));
     let output = task.await.map_err(|_| Error::Panicked)?;

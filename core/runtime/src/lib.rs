@@ -12,6 +12,7 @@ pub mod serve;
 pub mod shutdown;
 pub mod task;
 pub mod telemetry;
+pub mod threads;
 pub mod tls;
 pub mod token;
 pub mod version;
