@@ -3,6 +3,9 @@
 //! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own port, the duties
 //! (background tasks), the services. At the end a leader first transfers the leadership; then the port closes, the
 //! duties stop, and Raft closes its store. All of that happens within the limit for draining.
+//!
+//! The caller's runtime serves the ports and the workers' leases. Raft and the handlers of requests get threads of
+//! their own (ADR 91).
 
 pub mod join;
 pub(crate) mod original_data;
@@ -27,6 +30,7 @@ use dm_runtime::{
     Shutdown, Tasks,
     metrics::Metrics,
     probes, serve,
+    threads::Threads,
     tls::{self, Tls},
     token, version,
 };
@@ -41,7 +45,12 @@ use tracing::{info, warn};
 use crate::{
     authorization::guard::{self, Port},
     cluster::Cluster,
-    context::{Context, SESSION_TTL, access::AccessOptions, operator_pod::Pod},
+    context::{
+        Context, SESSION_TTL,
+        access::AccessOptions,
+        lanes::{Lane, Lanes},
+        operator_pod::Pod,
+    },
     cutover,
     error::Error,
     grpc, http,
@@ -55,6 +64,8 @@ const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 const STOP_LIMIT: Duration = Duration::from_secs(3);
 /// How often Raft's statistics go to the gauges.
 const METRICS_PERIOD: Duration = Duration::from_secs(1);
+/// One thread sends heartbeats while the other applies entries.
+const N_RAFT_THREADS: usize = 2;
 
 /// The options of a master.
 #[derive(Debug, Clone)]
@@ -164,6 +175,8 @@ pub struct RunningMaster {
     server: tokio::task::JoinHandle<()>,
     server_shutdown: Shutdown,
     status_port: Option<DropGuard>,
+    _lane_threads: [Threads; 3],
+    _raft_threads: Threads,
 }
 
 impl RunningMaster {
@@ -178,7 +191,10 @@ impl RunningMaster {
         let metrics = Metrics::new();
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
-        let node = open_raft(&options).await?;
+        let no_threads = |error: std::io::Error| Error::Fatal { reason: format!("cannot start threads: {error}") };
+        let raft_threads = Threads::start("raft", N_RAFT_THREADS).map_err(no_threads)?;
+        let (lanes, lane_threads) = Lanes::start().map_err(no_threads)?;
+        let node = raft_threads.host(Box::pin(open_raft(&options))).await?;
         let context = Context::new(
             options.name.clone(),
             options.advertise_addr.clone(),
@@ -187,14 +203,18 @@ impl RunningMaster {
             options.session_ttl,
             options.tls.clone(),
             master_metrics,
-            Tasks::new(),
+            lanes.clone(),
             options.access.clone(),
             options.knows_version,
             options.config_text.clone(),
             options.traffic.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
-        duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
+        {
+            // A cutover parses task files and compares schemas, which must not delay a lease.
+            let _entered = lanes.runtime(Lane::Urgent).enter();
+            duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
+        }
         duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
@@ -205,11 +225,21 @@ impl RunningMaster {
         let cluster = context.cluster.clone();
         let monitoring =
             serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), move || cluster.readiness()));
-        let status_port =
-            status.map(|listener| probes::spawn_status_port(&context.tasks, listener, monitoring.clone()));
+        let status_port = status
+            .map(|listener| probes::spawn_status_port(&context.tasks, listener, lanes.dispatch(monitoring.clone())));
         let (server, server_shutdown) = start_server(&context, monitoring, listener, web, &options);
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
-        Ok(Self { context, shutdown, duties, stop_duties, server, server_shutdown, status_port })
+        Ok(Self {
+            context,
+            shutdown,
+            duties,
+            stop_duties,
+            server,
+            server_shutdown,
+            status_port,
+            _lane_threads: lane_threads,
+            _raft_threads: raft_threads,
+        })
     }
 
     pub fn context(&self) -> &Context {
@@ -281,15 +311,20 @@ fn start_server(
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let tls = options.tls.clone();
     let router = grpc::routes(context).merge(monitoring).fallback(grpc::nobody_answers);
-    let router = if options.openapi { router.merge(http::routes(context)) } else { router };
+    let router = if options.openapi {
+        // The console starts a task that refreshes its status.
+        let _entered = context.lanes.runtime(Lane::Ordinary).enter();
+        router.merge(http::routes(context))
+    } else {
+        router
+    };
+    let routes_of = |port| context.lanes.dispatch(guard::protect(router.clone(), context, port));
     let shutdown = Shutdown::new();
     if let Some(web) = web {
-        let (router, tls) =
-            (guard::protect(router.clone(), context, Port::Web), tls.as_ref().map(Tls::without_client_certificates));
-        context.tasks.spawn("web", serve::serve_with(web, router, tls, shutdown.clone()));
+        let tls = tls.as_ref().map(Tls::without_client_certificates);
+        context.tasks.spawn("web", serve::serve_with(web, routes_of(Port::Web), tls, shutdown.clone()));
     }
-    let router = guard::protect(router, context, Port::Main);
-    let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
+    let server = context.tasks.spawn("api", serve::serve_with(listener, routes_of(Port::Main), tls, shutdown.clone()));
     (server, shutdown)
 }
 

@@ -1,8 +1,10 @@
 //! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
 
 pub mod access;
+pub(crate) mod admission;
 mod cutovers;
 pub(crate) mod destinations;
+pub mod lanes;
 pub mod operator_pod;
 pub mod task_lock;
 
@@ -22,13 +24,18 @@ use dm_runtime::{
     tls::Tls,
 };
 use dm_state::scheduler::Millis;
-use tokio::sync::watch;
+use tokio::{
+    runtime::{self, Handle},
+    sync::watch,
+};
 use tonic::transport::Channel;
 
 use self::{
     access::{Access, AccessOptions},
+    admission::Admission,
     cutovers::Cutovers,
     destinations::Destinations,
+    lanes::Lanes,
     task_lock::Latches,
 };
 use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
@@ -54,6 +61,8 @@ pub struct Shared {
     pub latches: Latches,
     pub metrics: MasterMetrics,
     pub tasks: Tasks,
+    pub lanes: Lanes,
+    pub(crate) admission: Admission,
     /// Who may do what.
     pub access: Access,
     /// The newest cluster version this program says it knows.
@@ -68,7 +77,7 @@ pub struct Shared {
     /// What this process knows as a leader; `None` while it does not lead.
     pub leading: watch::Sender<Option<Arc<LeaderState>>>,
     dialer: Dialer,
-    channels: Mutex<HashMap<String, Channel>>,
+    channels: Mutex<HashMap<(runtime::Id, String), Channel>>,
 }
 
 impl Context {
@@ -81,7 +90,7 @@ impl Context {
         ttl: Duration,
         tls: Option<Tls>,
         metrics: MasterMetrics,
-        tasks: Tasks,
+        lanes: Lanes,
         access: AccessOptions,
         knows_version: u32,
         config_text: String,
@@ -97,7 +106,9 @@ impl Context {
                 session_ttl: Millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
                 latches: Latches::default(),
                 metrics,
-                tasks,
+                tasks: Tasks::new(),
+                lanes,
+                admission: Admission::new(),
                 access: Access::new(access, tls.clone()),
                 knows_version,
                 config_text,
@@ -123,15 +134,17 @@ impl Context {
         dialer.lazy(addr).map_err(|source| Error::Forward { addr: addr.to_owned(), source })
     }
 
-    /// A connection to another master. It is opened when it is first used, and kept.
+    /// A connection to another master. It is opened when it is first used, and kept. Each runtime has its own, so that
+    /// an urgent request never waits for the threads or the HTTP/2 streams of ordinary ones.
     pub fn channel(&self, addr: &str) -> Result<Channel, Error> {
+        let key = (Handle::current().id(), addr.to_owned());
         let mut channels = self.shared.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(addr) {
+        if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
         let channel =
             self.shared.dialer.lazy(addr).map_err(|source| Error::Forward { addr: addr.to_owned(), source })?;
-        channels.insert(addr.to_owned(), channel.clone());
+        channels.insert(key, channel.clone());
         Ok(channel)
     }
 }

@@ -44,6 +44,8 @@ pub enum Error {
     Tls(#[from] dm_runtime::tls::TlsError),
     #[error("request was forwarded already and this dm-master is not the leader")]
     ForwardedTwice,
+    #[error("the request was not carried out, because this dm-master has too many requests")]
+    Overloaded,
     #[error("leader at {addr} cannot be reached")]
     Forward {
         addr: String,
@@ -256,6 +258,9 @@ impl Coded for Error {
             }
             Self::ForwardedTwice => {
                 master(38043, Level::High, "Please repeat the request; the leader has just changed.")
+            }
+            Self::Overloaded => {
+                master(60327, Level::Medium, "Repeat the command later, and run fewer commands at a time.")
             }
             Self::Forward { .. } => master(60306, Level::High, "Please check the leader's `advertise-addr`."),
             Self::RequestTooLarge { .. } => master(60316, Level::Medium, "Please split the task or the source file."),

@@ -165,6 +165,9 @@ macro_rules! on_leader {
         loop {
             match $self.route(&metadata).await? {
                 RequestRoute::Here(leading) => {
+                    let admitted = leading.cancel.run_until_cancelled($self.context.admission.command($rpc.name)).await;
+                    // the leadership has ended during the wait, so the request is routed again
+                    let Some(slot) = admitted.transpose()? else { continue };
                     // this master may have caught up with newer rules while it became the leader
                     caller.require(&$self.context, $rpc)?;
                     // a task of its own: what was begun is completed even if the client goes away
@@ -182,7 +185,7 @@ macro_rules! on_leader {
                         audit.finish(&context, audit::outcome(method, response.get_ref())).await;
                         response
                     };
-                    let response = $self.context.tasks.spawn(method, work).await;
+                    let response = $self.context.tasks.spawn(method, slot.hold(work)).await;
                     return response.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
                 }
                 RequestRoute::There(leader) => {
@@ -209,6 +212,7 @@ macro_rules! read {
         let (metadata, extensions, request) = $request.into_parts();
         $self.admit(&extensions, $rpc)?;
         check_size(&request)?;
+        let _slot = $self.context.admission.read($rpc.name).await?;
         let asked = dm_runtime::clock::wall();
         let found = async {
             // the limit below ends it

@@ -219,6 +219,39 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
     tokio::time::timeout(LIMIT, work).await.expect("within the limit");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_operator() {
+    let work = async {
+        let mut masters = Masters::start(3, Duration::from_secs(5)).await;
+        masters.wait_leader().await;
+        let addr = masters.addresses()[0].clone();
+        let occupied = masters.occupy_ordinary_lanes().await;
+        let mut client = masters.client(&addr).await;
+        let ordinary = tokio::spawn(async move { client.query_status(pb::QueryStatusListRequest::default()).await });
+
+        let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
+        put_task(&masters, "s1").await;
+        worker.wait_assigned("t", "s1").await;
+        for addr in masters.addresses() {
+            let members = masters.client(&addr).await.list_member(pb::ListMemberRequest::default()).await.unwrap();
+            assert!(members.into_inner().result);
+            for path in ["/healthz", "/metrics"] {
+                let answer = dm_tests::http::get_within(LIMIT, &addr, path).await.unwrap();
+                assert!(answer.head.contains("200 OK"), "{answer:?}");
+            }
+        }
+        let answer = masters.transfer_to_another().await;
+        assert!(answer.result, "{answer:?}");
+        worker.wait_welcomed_by(&answer.new_leader).await;
+
+        assert!(!ordinary.is_finished(), "the request runs outside its lane");
+        drop(occupied);
+        assert!(ordinary.await.unwrap().unwrap().into_inner().result);
+        masters.stop_all().await;
+    };
+    tokio::time::timeout(LIMIT, work).await.expect("within the limit");
+}
+
 /// The path `/package.Service/Method` of every method in a protocol file.
 fn methods(file: &str) -> Vec<String> {
     let word = |line: &str, at: usize| line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned();

@@ -24,6 +24,7 @@ use dm_runtime::{
     tls::Tls,
     token::{Bearer, TokenChannel},
 };
+use tokio::runtime::Handle;
 use tonic::{
     Status,
     metadata::MetadataMap,
@@ -67,6 +68,8 @@ pub(crate) struct Peers {
     me: MasterNode,
     log: LogStore,
     tls: Option<Tls>,
+    /// The runtime that opened the node. It drives all connections, whoever uses one first.
+    runtime: Handle,
     channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
     directory: Mutex<BTreeMap<u64, MasterNode>>,
     /// Addresses of those that have sent a message to this node's id, from any cluster.
@@ -83,6 +86,7 @@ impl Peers {
             me,
             log,
             tls,
+            runtime: Handle::current(),
             channels: Mutex::default(),
             directory: Mutex::default(),
             callers: Mutex::default(),
@@ -143,6 +147,7 @@ impl Peers {
         let channel = match channels.get(&(addr.to_owned(), traffic)) {
             Some(channel) => channel.clone(),
             None => {
+                let _entered = self.runtime.enter();
                 let channel = connect(addr, self.tls.as_ref())?;
                 channels.insert((addr.to_owned(), traffic), channel.clone());
                 channel

@@ -83,6 +83,9 @@ struct Shared {
 impl Node {
     /// Opens the store and takes part in the cluster to which it belongs. An empty store is first assigned to one, as
     /// [`NodeOptions::start`] says. Returns when the node runs, which is before there is a leader.
+    ///
+    /// Raft, the state machine and the connections to peers stay on the runtime of this call. The other methods may
+    /// be called from any runtime.
     pub async fn open(options: NodeOptions) -> Result<Self, Error> {
         start::open(options).await
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ApiError, StateView};
 use crate::{
-    context::Context,
+    context::{Context, admission},
     error::Error,
     leader_state::{LeaderState, now, placements::unsettled},
 };
@@ -65,6 +65,7 @@ pub(crate) async fn transfer(
     }
     let order = BeginMove { source: source_id.clone(), to: Some(worker.clone()) };
     leading.propose(Command::BeginMove(order)).await?;
+    admission::release_slot();
     let until = Instant::now() + MOVE_LIMIT;
     let mut changes = leading.cluster.changes();
     loop {

@@ -24,7 +24,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::{ApiError, StateView, password, task::update_task::not_running};
-use crate::{context::Context, error::Error, leader_state::LeaderState};
+use crate::{
+    context::{Context, admission},
+    error::Error,
+    leader_state::LeaderState,
+};
 
 /// Connecting to a source and reading its settings.
 const VERIFY_LIMIT: Duration = Duration::from_secs(30);
@@ -142,6 +146,7 @@ async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
 
 /// Waits a moment until the sources have a worker. A source without one is reported as not bound.
 async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
+    admission::release_slot();
     let until = Instant::now() + PLACEMENT_TIMEOUT;
     loop {
         let state = leading.cluster.local();

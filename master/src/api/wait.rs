@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ApiError, SourceOutcome};
 use crate::{
+    context::admission,
     error::Error,
     leader_state::{LeaderState, statuses::Reported},
 };
@@ -44,13 +45,14 @@ pub(super) enum WaitOutcome {
     NotYet,
 }
 
-/// Waits for all subtasks until the limit, or until none can change any more.
+/// Waits for all subtasks until the limit, or until none can change any more. The request gives up its slot.
 pub(super) async fn until(
     leading: &LeaderState,
     ids: &[SubtaskId],
     revision: Revision,
     goal: Goal,
 ) -> BTreeMap<SubtaskId, WaitOutcome> {
+    admission::release_slot();
     let mut version = leading.statuses.version();
     let mut applied = leading.cluster.node().revision();
     let until = Instant::now() + LIMIT;

@@ -49,7 +49,11 @@ async fn guard(State((context, port)): State<(Context, Port)>, request: Request,
         return (StatusCode::NOT_FOUND, "this port serves only the console and the HTTP API\n").into_response();
     }
     if visit.has_unknown_credentials() {
-        let _without_leader = timeout(CATCH_UP_LIMIT, context.cluster.read()).await;
+        let catch_up = async {
+            let _permit = context.access.catch_ups.acquire().await;
+            context.cluster.read().await
+        };
+        let _without_leader = timeout(CATCH_UP_LIMIT, catch_up).await;
     }
     if let Err(denial) = visit.check_browser() {
         return visit.refuse(denial);

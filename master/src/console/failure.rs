@@ -42,7 +42,7 @@ impl From<tonic::Status> for Failure {
         let status = match error.code() {
             tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => StatusCode::FORBIDDEN,
             tonic::Code::NotFound => StatusCode::NOT_FOUND,
-            tonic::Code::InvalidArgument | tonic::Code::ResourceExhausted => StatusCode::BAD_REQUEST,
+            tonic::Code::InvalidArgument => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self { status, text: error.message().to_owned() }

@@ -11,11 +11,14 @@ use dm_access::{
 };
 use dm_runtime::{tls::Tls, token};
 use dm_state::State;
+use tokio::sync::Semaphore;
 
 /// Further records are only in the log file.
 const MAX_BACKLOG: usize = 1000;
 /// Denied requests may not crowd out the others.
 const MAX_BACKLOG_DENIED: usize = 100;
+/// Anybody can send unknown credentials, and each linearizable read is work for Raft.
+const MAX_CATCH_UPS: usize = 8;
 
 /// The settings that are not replicated.
 #[derive(Debug, Clone, Default)]
@@ -36,12 +39,14 @@ pub struct AccessOptions {
 pub struct Access {
     pub options: AccessOptions,
     pub tls: Option<Tls>,
+    /// One permit for each request that reads the newest rules because its credentials are unknown.
+    pub(crate) catch_ups: Semaphore,
     backlog: Mutex<VecDeque<Record>>,
 }
 
 impl Access {
     pub(super) fn new(options: AccessOptions, tls: Option<Tls>) -> Self {
-        Self { options, tls, backlog: Mutex::default() }
+        Self { options, tls, catch_ups: Semaphore::new(MAX_CATCH_UPS), backlog: Mutex::default() }
     }
 
     /// Combines these settings with the rules in `state`.

@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     api::{ApiError, StateView},
-    context::Context,
+    context::{Context, admission},
     error::Error,
     leader_state::LeaderState,
 };
@@ -121,6 +121,7 @@ pub(crate) async fn follow(
     if record.cutover.id.0 == request.attends {
         context.cutovers.attend(&record.cutover.task, record.cutover.id);
     }
+    admission::release_slot();
     while Instant::now() < until && status::version(context, &record) == request.after_version {
         let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
         record = find(&leading.cluster.local(), &request.task)?;

@@ -20,7 +20,7 @@ pub enum ErrorKind {
     Unauthenticated,
     /// The caller lacks the required role.
     PermissionDenied,
-    /// A storage quota is used up.
+    /// A storage quota is used up, or a queue is full. The request had no effect.
     ResourceExhausted,
     /// No leader accepted the proposal, so it had no effect and may be retried.
     NotAccepted,
@@ -44,7 +44,7 @@ impl Error {
             Self::Denied(Denial::Forwarder) | Self::NotAudited { .. } => ErrorKind::NotAccepted,
             Self::Denied(Denial::Unauthenticated | Denial::Expired) => ErrorKind::Unauthenticated,
             Self::Denied(_) => ErrorKind::PermissionDenied,
-            Self::SpaceFull { .. } => ErrorKind::ResourceExhausted,
+            Self::SpaceFull { .. } | Self::Overloaded => ErrorKind::ResourceExhausted,
             Self::LockUnknown { .. } | Self::DifferenceUnknown { .. } => ErrorKind::NotFound,
             Self::RequestTooLarge { .. }
             | Self::PasswordKey { .. }

@@ -197,6 +197,7 @@ commands! {
         async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
             let (context, caller) = (&self.context, Caller::of(request.extensions()));
             audit::admit(context, &caller, Rpc::Backup, "backup", request.get_ref())?;
+            let _slot = context.admission.command(Rpc::Backup.name).await?;
             let chunks = backup::backup(context).await?;
             // a follower has caught up by now, perhaps with newer rules
             caller.require(context, Rpc::Backup)?;

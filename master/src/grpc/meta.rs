@@ -126,6 +126,7 @@ impl ApiService {
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let context = &self.context;
+        let _slot = context.admission.command(Rpc::MetaPut.name).await?;
         if context.access.policy(&context.cluster.local()).is_open() {
             return write.await;
         }
@@ -209,6 +210,7 @@ impl ApiService {
     ) -> Result<Response<GetResponse>, Status> {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
+                let _slot = self.context.admission.read(Rpc::MetaGet.name).await?;
                 let state = leading.read().await?;
                 let present = state.meta(&request.key);
                 Ok(Response::new(GetResponse {

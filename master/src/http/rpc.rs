@@ -37,6 +37,8 @@ fn to_error(status: &Status) -> RpcError {
         Code::Unauthenticated => 401,
         Code::PermissionDenied => 403,
         Code::NotFound => 404,
+        // The master has too many requests.
+        Code::ResourceExhausted => 503,
         // There is no leader, or it was lost during the request.
         Code::FailedPrecondition | Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded => 503,
         _ => 400,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::TcpListener, time::Duration};
 use dm_config::master::InitialMembership;
 use dm_master::{
     BootOptions, Error, RunningMaster,
-    context::{Context, access::AccessOptions},
+    context::{Context, access::AccessOptions, lanes::Lane},
 };
 use dm_model::MasterName;
 use dm_proto::{
@@ -106,6 +106,25 @@ impl Masters {
         while self.leader().is_none() {
             sleep(LOOK).await;
         }
+    }
+
+    /// Blocks every thread for ordinary requests on all masters, until the result is dropped.
+    pub(crate) async fn occupy_ordinary_lanes(&self) -> Vec<std::sync::mpsc::Sender<()>> {
+        let mut releases = Vec::new();
+        for running in self.running.values() {
+            let runtime = running.context.lanes.runtime(Lane::Ordinary);
+            for _ in 0..runtime.metrics().num_workers() {
+                let (release, released) = std::sync::mpsc::channel::<()>();
+                let (started_tx, started) = tokio::sync::oneshot::channel();
+                runtime.spawn(async move {
+                    started_tx.send(()).unwrap();
+                    let _dropped = released.recv();
+                });
+                started.await.unwrap();
+                releases.push(release);
+            }
+        }
+        releases
     }
 
     pub(crate) async fn propose(&self, command: Command) {

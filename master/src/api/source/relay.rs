@@ -19,7 +19,7 @@ use super::with_key;
 use crate::{
     api::{ApiError, PerSource, SourceOutcome, wait},
     authorization::members::to_worker,
-    context::Context,
+    context::{Context, admission},
     error::Error,
     leader::heartbeat,
     leader_state::LeaderState,
@@ -120,6 +120,7 @@ async fn ask_worker(
 async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiError> {
     let (source_id, is_enabled) = (command.source.clone(), SourceConfig::enables_relay(command.config.as_str()));
     let revision = leading.propose(Command::SetRelay(command)).await?.revision;
+    admission::release_slot();
     let mut heartbeats = leading.statuses.version();
     let reported = async {
         loop {

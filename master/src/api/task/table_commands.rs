@@ -9,7 +9,7 @@ use dm_state::{
 use tokio::time::timeout;
 use tracing::info;
 
-use crate::{api::wait, error::Error, leader_state::LeaderState};
+use crate::{api::wait, context::admission, error::Error, leader_state::LeaderState};
 
 /// Stores the commands, and waits for the subtasks that run. One that an error has paused is resumed.
 pub(crate) async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
@@ -25,6 +25,7 @@ pub(crate) async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableC
             running.push(id);
         }
     }
+    admission::release_slot();
     let mut applied = leading.cluster.node().revision();
     let is_waiting = || running.iter().any(|id| is_pending(&leading.cluster.local(), id));
     let _late = timeout(wait::LIMIT, async { while is_waiting() && applied.changed().await.is_ok() {} }).await;

@@ -1,0 +1,156 @@
+//! Limits how many requests a master works on at a time (ADR 91).
+//!
+//! A request needs a *slot*. Without a free one it waits in a bounded queue, in the order of arrival, and is otherwise
+//! refused before it has any effect. This also bounds the proposals and linearizable reads that clients can put ahead
+//! of the leader's own.
+//!
+//! A command takes its slot on the leader, never on the master that forwards it, so two masters cannot wait for each
+//! other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control window of
+//! a connection that admitted requests share.
+
+use std::{cell::Cell, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+use super::lanes::is_urgent;
+use crate::error::Error;
+
+/// The slots of each queue. They exceed the number of threads, because a command mostly waits for databases.
+const N_SLOTS: usize = 32;
+/// A script may start some hundred tasks at once.
+const MAX_WAITING_COMMANDS: usize = 224;
+/// The ordinary requests that run or wait must be fewer than the 384 connections that the port accepts from one address.
+const MAX_WAITING_READS: usize = 64;
+/// A command that begins much later than it was given would surprise the operator.
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
+
+tokio::task_local! {
+    static SLOT: Cell<Option<Slot>>;
+}
+
+/// The queues of a master. Reads have their own, so that they never wait for a command's databases.
+pub(crate) struct Admission {
+    ordinary: Queues,
+    urgent: Queues,
+}
+
+/// The permission to work on one request. Dropping it admits the next request.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    _permit: OwnedSemaphorePermit,
+}
+
+struct Queues {
+    commands: Queue,
+    reads: Queue,
+}
+
+struct Queue {
+    slots: Arc<Semaphore>,
+    waiting: Semaphore,
+}
+
+impl Admission {
+    pub(super) fn new() -> Self {
+        let queues = || Queues { commands: Queue::new(MAX_WAITING_COMMANDS), reads: Queue::new(MAX_WAITING_READS) };
+        Self { ordinary: queues(), urgent: queues() }
+    }
+
+    /// Waits for a slot for the gRPC `method`, which may change something or wait for other servers.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`]: the queue is full, or no slot became free in time.
+    pub(crate) async fn command(&self, method: &str) -> Result<Slot, Error> {
+        self.queues(method).commands.enter().await
+    }
+
+    /// As [`Self::command`], for a `method` that is answered from the masters' memory.
+    pub(crate) async fn read(&self, method: &str) -> Result<Slot, Error> {
+        self.queues(method).reads.enter().await
+    }
+
+    fn queues(&self, method: &str) -> &Queues {
+        if is_urgent(method) { &self.urgent } else { &self.ordinary }
+    }
+}
+
+impl Slot {
+    /// Keeps the slot until `work` ends or calls [`release_slot`].
+    pub(crate) fn hold<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        SLOT.scope(Cell::new(Some(self)), work)
+    }
+}
+
+/// Frees the slot of the current request, if it has one. A request calls this when its work is done, and it only waits
+/// for a worker or for a change of the state.
+pub(crate) fn release_slot() {
+    let _outside_a_request = SLOT.try_with(|slot| slot.set(None));
+}
+
+impl Queue {
+    fn new(max_waiting: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(N_SLOTS)), waiting: Semaphore::new(max_waiting) }
+    }
+
+    async fn enter(&self) -> Result<Slot, Error> {
+        // The semaphore hands a released permit to its first waiter, so this overtakes nobody.
+        if let Ok(permit) = Arc::clone(&self.slots).try_acquire_owned() {
+            return Ok(Slot { _permit: permit });
+        }
+        let _waiting = self.waiting.try_acquire().map_err(|_| Error::Overloaded)?;
+        match timeout(WAIT_LIMIT, Arc::clone(&self.slots).acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(Slot { _permit: permit }),
+            Ok(Err(_)) | Err(_) => Err(Error::Overloaded),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::error::Coded;
+    use futures::FutureExt;
+    use tokio::task::coop::unconstrained;
+
+    use super::*;
+
+    async fn take_all_slots(admission: &Admission) -> Vec<Slot> {
+        let mut slots = Vec::new();
+        for _ in 0..N_SLOTS {
+            slots.push(admission.command("CheckTask").await.unwrap());
+        }
+        slots
+    }
+
+    #[tokio::test]
+    async fn excess_commands_wait_in_order_or_are_refused_and_hinder_no_other_queue() {
+        let admission = Admission::new();
+        let mut slots = take_all_slots(&admission).await;
+        // Otherwise Tokio's budget for one poll would keep most of them out of the semaphore's queue.
+        let ask = || Box::pin(unconstrained(admission.command("StartTask")));
+        let mut waiting: Vec<_> = (0..MAX_WAITING_COMMANDS).map(|_| ask()).collect();
+        assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+        assert_eq!(ask().await.unwrap_err().code().number, 60327);
+        assert!(admission.read("QueryStatus").await.is_ok());
+        assert!(admission.command("TransferLeader").await.is_ok());
+
+        slots.pop();
+        assert!(waiting[1].as_mut().now_or_never().is_none());
+        assert!(waiting[0].as_mut().await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_that_only_waits_has_no_slot() {
+        let admission = Admission::new();
+        let mut slots = take_all_slots(&admission).await;
+        let n_free = || admission.ordinary.commands.slots.available_permits();
+        let work = async {
+            assert_eq!(n_free(), 0);
+            release_slot();
+            assert_eq!(n_free(), 1);
+        };
+        slots.pop().unwrap().hold(work).await;
+    }
+}
