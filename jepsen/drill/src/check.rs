@@ -13,6 +13,7 @@ pub mod memory;
 pub mod register;
 pub mod relay;
 pub mod revision;
+pub mod stability;
 pub mod validation;
 pub mod votes;
 

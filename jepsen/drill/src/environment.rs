@@ -78,6 +78,8 @@ impl Environment {
                 .with_server_id(server_id)
                 .with(format!("--bind-address=127.0.0.1,{host}"))
                 .with("--innodb-log-file-size=64M")
+                // The prechecks of a flood must not take the workers' connections.
+                .with("--max-connections=500")
                 .with("--max-binlog-size=1M");
             Server::start(Version::from(ServerKind::MariaDb), options)
         };

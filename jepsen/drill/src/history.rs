@@ -106,6 +106,9 @@ pub struct Happened {
     pub n_pending: Option<u64>,
     /// Why the cluster did not recover, or what else went wrong.
     pub trouble: Option<String>,
+    /// The elections and lost leases during a flood. `None` for other faults, which may cause them.
+    #[serde(default)]
+    pub disruptions: Option<Vec<String>>,
 }
 
 /// The number of operations of each kind.
@@ -283,6 +286,7 @@ mod tests {
             takeover_ms: Vec::new(),
             n_pending: None,
             trouble: None,
+            disruptions: None,
         };
         expect_test::expect![[r#"
             {:index 0, :time 0, :type :info, :process :nemesis, :f :start, :value "kill the leader (master1)"}

@@ -6,6 +6,7 @@
 mod clock;
 mod commit;
 mod database;
+mod flood;
 mod leadership;
 mod membership;
 mod partition;
@@ -46,6 +47,7 @@ enum Undo {
     Commits(commit::Lost),
     Database(database::Down),
     Sessions(u64),
+    Flood(flood::Flood),
 }
 
 /// Starts a fault.
@@ -92,6 +94,7 @@ pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) ->
             let n = database::kill_sessions(env).await?;
             ("the target server".to_owned(), Undo::Sessions(n))
         }
+        Fault::Flood => ("all masters".to_owned(), Undo::Flood(flood::begin(env)?)),
     };
     Ok(Struck { whom, undo })
 }
@@ -113,6 +116,7 @@ pub async fn heal(env: &Arc<Environment>, struck: Struck) -> Result<Effect> {
         Undo::Database(down) => database::up(env, down).await,
         Undo::Sessions(0) => Ok(Effect::NotSeen("the target had no session of ours".to_owned())),
         Undo::Sessions(n) => Ok(Effect::Proven(format!("the server ended {n} sessions"))),
+        Undo::Flood(flood) => Ok(flood.end().await),
     }
 }
 

@@ -272,6 +272,8 @@ pub enum Fault {
     },
     /// The server ends every session of the workers in the target.
     KillSessions,
+    /// Hundreds of clients send expensive requests to all masters. No other fault is active meanwhile.
+    Flood,
 }
 
 impl Fault {
@@ -296,6 +298,7 @@ impl fmt::Display for Fault {
             Self::KillDatabase { which } => write!(f, "kill {}", which.words()),
             Self::PauseDatabase { which } => write!(f, "pause {}", which.words()),
             Self::KillSessions => f.write_str("end all sessions of the target"),
+            Self::Flood => f.write_str("flood the API and the console"),
         }
     }
 }

@@ -14,15 +14,17 @@ use anyhow::{Context, Result};
 use dm_proto::pb::QueryStatusResponse;
 use dm_tests::wait;
 use fastrand::Rng;
+use tokio::sync::RwLock;
 
 use super::{
+    check::stability::disruptions,
     data::N_SOURCES,
     environment::Environment,
     history::{Effect, Happened},
     measurements, nemesis,
-    plan::{Group, Plan, Step},
+    plan::{Fault, Group, Plan, Step},
     random,
-    samples::Samples,
+    samples::{Samples, stability::observe},
     workload::{backlog, prober::Acks, source::Ticks},
 };
 
@@ -53,14 +55,22 @@ pub async fn play(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> 
         say(&line(&fault));
         happened.lock().unwrap_or_else(PoisonError::into_inner).push(fault);
     };
-    let groups = Group::ALL.map(|group| play_group(gauges, plan, group, &over));
+    // Each step holds this lock until the cluster has recovered, and a flood holds it exclusively.
+    let active = RwLock::new(());
+    let groups = Group::ALL.map(|group| play_group(gauges, plan, group, &active, &over));
     let played = futures::future::try_join_all(groups).await.map(|_| ());
     let mut happened = happened.into_inner().unwrap_or_else(PoisonError::into_inner);
     happened.sort_by_key(|fault| fault.begin_ms);
     (happened, played)
 }
 
-async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(Happened) + Sync)) -> Result<()> {
+async fn play_group(
+    gauges: &Gauges,
+    plan: &Plan,
+    group: Group,
+    active: &RwLock<()>,
+    over: &(dyn Fn(Happened) + Sync),
+) -> Result<()> {
     let begin_ms = gauges.env.now_ms();
     let elapsed_ms = || gauges.env.now_ms() - begin_ms;
     let max_attempts = if plan.soak_ms.is_some() { MAX_SOAK_ATTEMPTS } else { 1 };
@@ -71,7 +81,13 @@ async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(H
         tokio::time::sleep(Duration::from_millis(step.after_ms)).await;
         let mut random = random::stream(plan.seed, &format!("step {number}"));
         for _ in 0..max_attempts {
-            let (fault, undone) = play_step(gauges, number, step, &mut random).await;
+            let (fault, undone) = if step.fault == Fault::Flood {
+                let _alone = active.write().await;
+                Box::pin(play_flood(gauges, number, step, &mut random)).await
+            } else {
+                let _beside_others = active.read().await;
+                play_step(gauges, number, step, &mut random).await
+            };
             let is_proven = matches!(fault.effect, Effect::Proven(_));
             over(fault);
             undone?;
@@ -82,6 +98,18 @@ async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(H
     }
     tokio::time::sleep(Duration::from_millis(plan.soak_ms.unwrap_or_default().saturating_sub(elapsed_ms()))).await;
     Ok(())
+}
+
+/// As [`play_step`], and records the elections and lost leases until the cluster has recovered.
+async fn play_flood(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng) -> (Happened, Result<()>) {
+    let before = observe(&gauges.env).await;
+    let (mut fault, undone) = play_step(gauges, number, step, random).await;
+    match (before, observe(&gauges.env).await) {
+        (Ok(before), Ok(after)) => fault.disruptions = Some(disruptions(&before, &after)),
+        (Ok(_), Err(error)) => fault.disruptions = Some(vec![format!("{error:#}")]),
+        (Err(error), _) => fault.effect = Effect::NotSeen(format!("before the flood: {error:#}")),
+    }
+    (fault, undone)
 }
 
 /// Returns what happened, and whether the fault could be ended.
@@ -101,6 +129,7 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng
         takeover_ms: Vec::new(),
         n_pending: None,
         trouble: None,
+        disruptions: None,
     };
     let install = Box::pin(nemesis::install(env, &step.fault, random));
     let installed = if step.has_backlog {

@@ -32,7 +32,10 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use super::{
-    check::{Finding, append, bank, control, coverage, log_scan, memory, register, relay, revision, validation, votes},
+    check::{
+        Finding, append, bank, control, coverage, log_scan, memory, register, relay, revision, stability, validation,
+        votes,
+    },
     data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
     environment::{self, Environment},
     history::{Happened, Operation},
@@ -207,6 +210,7 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     });
     findings.extend(coverage::check_backlogs(&happened));
     findings.push(coverage::check_recovery(&happened));
+    findings.extend(stability::check(&happened));
     findings.push(samples.with(|seen| validation::check_progress(&seen.validation)));
     match plan.soak_ms.map(|soak_ms| soak_ms / 2) {
         Some(half_ms) if half_ms >= memory::MIN_PERIOD_MS => {

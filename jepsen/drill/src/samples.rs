@@ -5,6 +5,7 @@
 
 mod memory;
 mod relay;
+pub mod stability;
 pub(crate) mod validation;
 
 use std::{

@@ -113,6 +113,7 @@ mod tests {
             takeover_ms: Vec::new(),
             n_pending: None,
             trouble: None,
+            disruptions: None,
         }
     }
 

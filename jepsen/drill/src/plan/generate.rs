@@ -94,7 +94,8 @@ fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Rng) -> Vec<Step> {
     faults.into_iter().map(step).collect()
 }
 
-/// Enough steps to keep every group busy, even if recovery took no time. The second half restarts no node.
+/// Enough steps to keep every group busy, even if recovery took no time. The second half, in which memory
+/// is checked, restarts no node and has no flood.
 fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
     let mut steps = Vec::new();
     let restarts_end_ms = MAX_RESTART_PHASE_MS.min(soak_ms / 2);
@@ -119,7 +120,7 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
                 }
             }
         }
-        faults.retain(|fault| !fault.restarts_nodes());
+        faults.retain(|fault| !fault.restarts_nodes() && *fault != Fault::Flood);
     }
     steps
 }
@@ -144,6 +145,7 @@ fn hold_ms(fault: &Fault, is_short: bool, random: &mut Rng) -> u64 {
         Fault::TransferStorm { .. } if is_short => random.u64(3000..=4000),
         Fault::TransferStorm { .. } => random.u64(4000..=8000),
         Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::KillSessions => random.u64(500..=1500),
+        Fault::Flood => random.u64(8000..=12_000),
         // It lasts until that number of COMMITs was lost.
         Fault::LoseCommits { .. } => 0,
     }
@@ -172,7 +174,7 @@ fn group_of(fault: &Fault) -> Group {
             | super::Cut::WorkersFromMasters
             | super::Cut::ProxyFromMasters => Group::Workers,
         },
-        Fault::TransferStorm { .. } | Fault::ReplaceMaster | Fault::GrowAndShrink => Group::Masters,
+        Fault::TransferStorm { .. } | Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::Flood => Group::Masters,
         Fault::LoseCommits { .. } | Fault::KillDatabase { .. } | Fault::PauseDatabase { .. } | Fault::KillSessions => {
             Group::Databases
         }
@@ -214,6 +216,7 @@ mod tests {
             (0..4).flat_map(|n| generate(Profile::Ci, n, n, Setup::default()).steps).map(|step| step.fault).collect();
         assert!(faults.iter().any(|fault| matches!(fault, Fault::Clock { .. })));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::ReplaceMaster)));
+        assert!(faults.contains(&Fault::Flood));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::KillDatabase { .. })));
         assert_eq!(faults.iter().filter(|fault| matches!(fault, Fault::Partition { .. })).count(), 12);
     }
@@ -244,7 +247,7 @@ mod tests {
         let (first, second): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.deadline_ms == Some(1_800_000));
         for fault in Profile::Soak.faults(0) {
             assert!(first.iter().any(|step| step.fault == fault));
-            assert_eq!(second.iter().any(|step| step.fault == fault), !fault.restarts_nodes());
+            assert_eq!(second.iter().any(|step| step.fault == fault), !fault.restarts_nodes() && fault != Fault::Flood);
         }
         assert!([first, second].iter().all(|half| half.iter().any(|step| step.has_backlog)));
     }

@@ -8,7 +8,7 @@ use super::{Cut, Database, Fault, LostPart, Moment, Role, Strike};
 /// A kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// One run for CI. It has a fault of each kind except changes of members, which would take another minute.
+    /// One run for CI. It has a fault of each kind except floods and changes of members, which would take another minute.
     Smoke,
     /// Every fault once, in a few runs.
     Ci,
@@ -151,6 +151,7 @@ fn elections() -> Vec<Fault> {
         Fault::Kill { who: Role::AllMasters },
         Fault::Pause { who: Role::Leader },
         Fault::TransferStorm { pause_ms: 500 },
+        Fault::Flood,
     ]
 }
 

@@ -181,6 +181,7 @@ mod tests {
                 takeover_ms: vec![None, Some(900.0)],
                 n_pending: None,
                 trouble: None,
+                disruptions: None,
             }],
             series: Series {
                 acks: vec![(0, 60.0)],
