@@ -10,7 +10,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
         VoteRequest, VoteResponse,
     },
 };
@@ -66,7 +66,7 @@ impl RaftNetworkV2<SimConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<SimConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<SimConfig>, Failure> {
+    ) -> Result<AppendResult<SimConfig>, Failure> {
         let act = |service: Arc<Service>| async move { service.raft.append_entries(request).await.ok() };
         self.call(RPCTypes::AppendEntries, option.hard_ttl(), act).await
     }
@@ -86,7 +86,7 @@ impl RaftNetworkV2<SimConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<SimConfig>, Failure> {
         let act = |service: Arc<Service>| async move { service.raft.pre_vote(request).await.ok() };
-        self.call(RPCTypes::Vote, option.hard_ttl(), act).await
+        self.call(RPCTypes::PreVote, option.hard_ttl(), act).await
     }
 
     async fn full_snapshot(

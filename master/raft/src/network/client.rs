@@ -2,6 +2,9 @@
 //!
 //! Each kind of `Traffic` has its own connection, so that heartbeats and votes (`Control`) never wait behind entries or
 //! a snapshot. `check_reply` rejects a peer whose data directory is not the one with which it was first seen.
+//!
+//! openraft never cancels a request, and polls a stream to its end even after it has stopped replicating. So every call
+//! has a time limit here, and the connection's keep-alive ends an idle stream to a peer that is gone.
 #![allow(clippy::result_large_err, reason = "the error types of these answers are openraft's")]
 
 use std::{
@@ -22,8 +25,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption},
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tonic::{Code, Status};
@@ -108,8 +111,8 @@ impl Peer {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         limit: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let sent = sent(&request);
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let sent = request.last_log_id();
         let mut message = append_to(request);
         message.header = Some(self.peers.header(self.target));
         let mut client = self.client(Traffic::Control).map_err(failed)?;
@@ -122,7 +125,7 @@ impl Peer {
     async fn stream<S>(
         &self,
         input: S,
-    ) -> Result<BoxStream<'static, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
+    ) -> Result<BoxStream<'static, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -174,7 +177,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -214,7 +217,7 @@ impl NetVote<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Traffic::Control).map_err(failed)?;
         let message = vote_to(&request, self.peers.header(self.target));
-        vote_result(self.call(RPCTypes::Vote, option.hard_ttl(), client.pre_vote(message)).await?)
+        vote_result(self.call(RPCTypes::PreVote, option.hard_ttl(), client.pre_vote(message)).await?)
     }
 }
 
@@ -300,11 +303,6 @@ fn malformed(error: crate::error::Corrupt) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(error))
 }
 
-/// The last entry of a request, or the entry before the request.
-fn sent(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 fn append_to(request: AppendEntriesRequest<TypeConfig>) -> pb::AppendRequest {
     pb::AppendRequest {
         header: None,
@@ -318,15 +316,15 @@ fn append_to(request: AppendEntriesRequest<TypeConfig>) -> pb::AppendRequest {
 fn append_result(
     reply: pb::AppendReply,
     matched: Option<LogId>,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     match reply.result {
         Some(pb::append_reply::Result::Matched(found)) => {
             Ok(Ok(found.log_id.as_ref().map(wire::log_id_of).or(matched)))
         }
-        Some(pb::append_reply::Result::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(wire::log_id_of(&id)))),
-        Some(pb::append_reply::Result::HigherVote(vote)) => {
-            Ok(Err(StreamAppendError::HigherVote(wire::vote_of(&vote))))
+        Some(pb::append_reply::Result::Conflict(id)) => {
+            Ok(Err(AppendError::Conflict { log_id: wire::log_id_of(&id), hint: None }))
         }
+        Some(pb::append_reply::Result::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(wire::vote_of(&vote)))),
         None => Err(RPCError::Network(NetworkError::from_string("empty answer to entries"))),
     }
 }
@@ -336,7 +334,7 @@ fn vote_to(request: &VoteRequest<TypeConfig>, header: pb::Header) -> pb::VoteReq
         header: Some(header),
         vote: Some(wire::vote_to(&request.vote)),
         last: request.last_log_id.as_ref().map(wire::log_id_to),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The gRPC service that other masters call. It passes Raft's RPCs to openraft, and adds its own: `hello` reports what
 //! this node knows about the caller, `ping` reports health, `admit` adds a joining master as a learner, `promote` makes
-//! it a voter, `register` updates its addresses, and `elect` starts an election after a failed leadership transfer.
+//! it a voter, and `register` updates its addresses.
 //!
 //! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient and sender's store.
 
@@ -16,8 +16,8 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     base::BoxStream,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, ReadPolicy, StreamAppendError, TransferLeaderError,
-        TransferLeaderRequest, VoteRequest,
+        AppendEntriesRequest, AppendError, AppendResult, ReadPolicy, TransferLeaderError, TransferLeaderRequest,
+        VoteRequest,
     },
 };
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ use crate::{
     error::Corrupt,
     snapshot_store,
     state_machine::{AppliedState, Raft, hashes::Hashes},
-    types::{MasterNode, Proposal, Snapshot, TypeConfig},
+    types::{MasterNode, Proposal, Snapshot, TypeConfig, Vote},
     wire,
 };
 
@@ -74,7 +74,9 @@ impl PeerService {
             wire::vote_required(&request.vote).map_err(malformed)?,
             request.last.as_ref().map(wire::log_id_of),
         );
-        vote.leadership_transfer = request.leadership_transfer;
+        if request.leadership_transfer {
+            vote.leadership_transfer_from = transferring_leader(&vote.vote, self.raft.metrics().borrow_watched().vote);
+        }
         Ok(vote)
     }
 
@@ -110,6 +112,14 @@ impl PeerService {
     }
 }
 
+/// The vote of the leader that has asked `candidate` to take over, if this node, whose vote is `own`, still follows it.
+///
+/// The message has only a flag, but such a candidate stands in the term after that leader's. A request that was delayed
+/// until a later term therefore cannot override the lease of the present leader.
+fn transferring_leader(candidate: &Vote, own: Vote) -> Option<Vote> {
+    (candidate.leader_id.term.checked_sub(1) == Some(own.leader_id.term)).then_some(own)
+}
+
 fn now() -> UnixMillis {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
@@ -123,14 +133,12 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-type Appended = openraft::raft::StreamAppendResult<TypeConfig>;
-
-fn append_reply(result: Appended) -> pb::AppendReply {
+fn append_reply(result: AppendResult<TypeConfig>) -> pb::AppendReply {
     use pb::append_reply::Result as Wire;
     let result = match result {
         Ok(matched) => Wire::Matched(pb::Matched { log_id: matched.as_ref().map(wire::log_id_to) }),
-        Err(StreamAppendError::Conflict(id)) => Wire::Conflict(wire::log_id_to(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(wire::vote_to(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Wire::Conflict(wire::log_id_to(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(wire::vote_to(&vote)),
     };
     pb::AppendReply { result: Some(result) }
 }
@@ -215,18 +223,8 @@ impl RaftPeer for PeerService {
         let request = request.into_inner();
         self.peers.admit(&request.header).await?;
         let request = Self::append_request(request).map_err(malformed)?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let result = match self.raft.append_entries(request).await.map_err(unavailable)? {
-            AppendEntriesResponse::Success => Ok(last),
-            AppendEntriesResponse::PartialSuccess(matched) => Ok(matched),
-            AppendEntriesResponse::Conflict => match prev {
-                Some(prev) => Err(StreamAppendError::Conflict(prev)),
-                None => return Err(Status::internal("conflict without an entry before")),
-            },
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-        };
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        let result = self.raft.append_entries(request).await.map_err(unavailable)?;
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.peers.heard_leader();
         }
         Ok(self.peers.reply(append_reply(result)))
@@ -357,12 +355,6 @@ impl RaftPeer for PeerService {
         }
         Ok(self.peers.reply(pb::PromoteReply { leader: None, voter: true }))
     }
-
-    async fn elect(&self, request: Request<pb::ElectRequest>) -> Result<Response<pb::ElectReply>, Status> {
-        self.peers.admit(&request.into_inner().header).await?;
-        self.raft.trigger().elect(true).await.map_err(unavailable)?;
-        Ok(self.peers.reply(pb::ElectReply {}))
-    }
 }
 
 fn vote_reply(reply: openraft::raft::VoteResponse<TypeConfig>) -> pb::VoteReply {
@@ -370,5 +362,17 @@ fn vote_reply(reply: openraft::raft::VoteResponse<TypeConfig>) -> pb::VoteReply 
         vote: Some(wire::vote_to(&reply.vote)),
         granted: reply.vote_granted,
         last: reply.last_log_id.as_ref().map(wire::log_id_to),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_transfer_from_the_present_term_overrides_the_lease() {
+        let own = Vote::new_committed(5, 1);
+        let authorized = [0, 5, 6, 7].map(|term| transferring_leader(&Vote::new(term, 2), own));
+        assert_eq!(authorized, [None, None, Some(own), None]);
     }
 }

@@ -183,11 +183,14 @@ pub fn config(profile: Profile, snapshots: SnapshotLimits, cluster: &str) -> Res
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(3 * election_timeout_max),
         enable_leader_restore: Some(false),
-        allow_log_reversion: None,
+        allow_log_reversion: Some(false),
+        // Every read is confirmed by a majority, and sees everything that was committed before it.
+        enable_local_lease_read: Some(false),
+        enable_relaxed_read: Some(false),
         max_payload_entries: 256,
         max_append_entries: Some(1024),
-        api_batch_capacity: 1024,
-        api_batch_linger_ms: 0,
+        api_batch_capacity: Some(1024),
+        api_batch_linger_ms: Some(0),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every),
         replication_lag_threshold: snapshots.lag,
         max_in_snapshot_log_to_keep: snapshots.keep,
@@ -195,7 +198,7 @@ pub fn config(profile: Profile, snapshots: SnapshotLimits, cluster: &str) -> Res
         install_snapshot_timeout: 5_000,
         api_channel_size: Some(4_096),
         removed_leader_step_down: StepDownPolicy::After(election_timeout_max),
-        backoff: "20ms 40ms 80ms 160ms 320ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms 160ms 320ms ...500ms".to_owned()),
         ..Config::default()
     }
     .validate()

@@ -211,7 +211,7 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
                     put_somewhere(&cluster, "k", "again").await;
                     revision.changed().await.unwrap();
                 }
-                Err(TransferError::NotLeader | TransferError::NobodyLeads { .. }) => {}
+                Err(TransferError::NotLeader | TransferError::NotTakenOver(_) | TransferError::NobodyLeads { .. }) => {}
                 Err(error) => panic!("{error}"),
             }
         }

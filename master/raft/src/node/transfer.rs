@@ -9,12 +9,18 @@ use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as
 use tokio::time::Instant;
 
 use super::Node;
-use crate::{network::Traffic, types::TypeConfig};
+use crate::{
+    network::Traffic,
+    types::{TypeConfig, Vote},
+};
 
 /// So many entries the next leader may be behind.
 const MAX_LAG: u64 = 16;
-/// If the transfer has failed, a voter is asked to start an election this often.
-const RESCUE_ROUNDS: u32 = 4;
+/// If the target has not taken over within an election timeout, openraft lets this node stand again. A target that was
+/// only slow gets a second chance.
+const N_ATTEMPTS: u32 = 2;
+/// How many leases an attempt waits for anybody to be elected.
+const N_LEASES: u32 = 4;
 
 /// What to do when the disk of the next leader is slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +56,8 @@ pub enum TransferError {
     Unreachable { node: u64, reason: String },
     #[error("disk of node {node} is slow: a synced write takes {p99:?}, more than {limit:?}")]
     SlowDisk { node: u64, p99: Duration, limit: Duration },
+    #[error("node {0} has not taken over, and this dm-master is the leader again")]
+    NotTakenOver(u64),
     #[error("nobody leads after {waited:?}; an election is under way")]
     NobodyLeads { waited: Duration },
     #[error("this dm-master has stopped: {0}")]
@@ -62,7 +70,7 @@ impl Coded for TransferError {
             Self::NotLeader => (60120, "Repeat the request at the leader."),
             Self::AlreadyLeader(_) => (60121, ""),
             Self::NotAVoter(_) => (60122, "Please use `list-member --master` to see the masters."),
-            Self::Silent { .. } | Self::Lagging { .. } | Self::Unreachable { .. } => {
+            Self::Silent { .. } | Self::Lagging { .. } | Self::Unreachable { .. } | Self::NotTakenOver(_) => {
                 (60123, "Choose another master, or wait until this one has caught up.")
             }
             Self::SlowDisk { .. } => (60124, "Choose another master, or look what loads its disk."),
@@ -79,17 +87,17 @@ impl Node {
         self.check_target(to, slow_disk).await?;
         let started = Instant::now();
         let me = self.node_id();
-        let max = self.shared.profile.election_max();
         let stopped = |error: openraft::errors::Fatal<_>| TransferError::Fatal(error.to_string());
-        self.shared.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
-        for round in 0..RESCUE_ROUNDS {
-            if let Some(leader) = self.wait_for_other_leader(me, max).await {
-                return Ok(Transfer { leader, gap: started.elapsed() });
+        for _ in 0..N_ATTEMPTS {
+            let before = self.shared.raft.metrics().borrow_watched().vote;
+            self.shared.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+            match self.wait_for_leader_after(before).await {
+                None => return Err(TransferError::NobodyLeads { waited: started.elapsed() }),
+                Some(leader) if leader != me => return Ok(Transfer { leader, gap: started.elapsed() }),
+                Some(_) => tracing::warn!(to, "leadership transfer failed, and this master was elected again"),
             }
-            tracing::warn!(to, round, "leadership transfer failed; asking other voters to start an election");
-            self.ask_others_to_stand().await;
         }
-        Err(TransferError::NobodyLeads { waited: started.elapsed() })
+        Err(TransferError::NotTakenOver(to))
     }
 
     /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the longest log. `None`
@@ -148,21 +156,13 @@ impl Node {
         Ok(())
     }
 
-    async fn wait_for_other_leader(&self, me: u64, limit: Duration) -> Option<u64> {
-        let other = |metrics: &openraft::RaftMetrics<TypeConfig>| {
-            metrics.vote.committed && metrics.current_leader.is_some_and(|leader| leader != me)
+    /// Waits until another node leads, or this one under a later vote than `before`.
+    async fn wait_for_leader_after(&self, before: Vote) -> Option<u64> {
+        let limit = self.shared.profile.election_max() * N_LEASES;
+        let is_elected = |metrics: &openraft::RaftMetrics<TypeConfig>| {
+            metrics.vote.committed && (metrics.vote != before || metrics.vote.leader_id.node_id != metrics.id)
         };
-        self.shared.raft.wait(Some(limit)).metrics(other, "another leader").await.ok()?.current_leader
-    }
-
-    async fn ask_others_to_stand(&self) {
-        for member in self.members().into_iter().filter(|member| member.voter && member.node != self.node_id()) {
-            let Ok(mut client) = self.shared.peers.client(&member.master.raft_addr, Traffic::Control) else { continue };
-            let request = pb::ElectRequest { header: Some(self.shared.peers.header(member.node)) };
-            let asked = tokio::time::timeout(self.shared.profile.election_max() / 2, client.elect(request)).await;
-            if let Ok(Ok(_)) = asked {
-                return;
-            }
-        }
+        let metrics = self.shared.raft.wait(Some(limit)).metrics(is_elected, "a new leader").await.ok()?;
+        Some(metrics.vote.leader_id.node_id)
     }
 }

@@ -1,9 +1,9 @@
 //! Completes changes of the voters that were left half done.
 //!
-//! A change has two steps (Raft's joint consensus): first the old and the new voters must both have a majority, then
-//! only the new ones. Whoever asked for the change starts both. If the leader changes in between, or whoever asked is
-//! gone, the second step is missing, and then the loss of one master could cost the majority. In that case the leader
-//! starts it.
+//! openraft adds or removes one voter with a single entry, but its alpha versions took two steps (Raft's joint
+//! consensus): first the old and the new voters must both have a majority, then only the new ones. If such a leader was
+//! lost in between, the second step is missing from the log, and then the loss of one master could cost the majority.
+//! In that case the present leader starts it.
 
 use std::time::Duration;
 

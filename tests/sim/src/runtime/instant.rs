@@ -58,4 +58,12 @@ impl openraft::Instant for SimInstant {
     fn now() -> Self {
         super::now()
     }
+
+    fn checked_add(&self, span: Duration) -> Option<Self> {
+        self.0.checked_add(nanos(span)).map(Self)
+    }
+
+    fn checked_sub(&self, span: Duration) -> Option<Self> {
+        self.0.checked_sub(nanos(span)).map(Self)
+    }
 }
