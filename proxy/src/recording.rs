@@ -94,7 +94,7 @@ fn work(mut jobs: mpsc::Receiver<Job>) {
             Job::Record { database, settings, sql: Some(sql), n_calls } => {
                 let began = Instant::now();
                 let sql = Sql::new(String::from_utf8_lossy(&sql).trim_ascii().trim_end_matches(';'));
-                let sample = Sample { sql, form: Form::Complete, settings }.without_passwords();
+                let sample = Sample { sql, form: Form::Complete, settings };
                 workload.record(&String::from_utf8_lossy(&database), sample, n_calls);
                 thread::sleep((began.elapsed() * REST).min(MAX_REST));
             }

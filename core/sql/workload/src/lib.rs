@@ -1,7 +1,7 @@
 //! An application's statements, grouped by kind, in bounded memory. The crate does no I/O.
 //!
 //! Only [`Sql`] contains row values, and it does not print them. All input is untrusted: `dm-statement` decides what
-//! may be sent to a server.
+//! may be sent to a server. [`Workload::record`] removes the passwords of accounts, wherever a statement comes from.
 //!
 //! ```
 //! let mut reader = dm_workload::LogReader::default();
@@ -17,6 +17,7 @@
 
 mod log;
 mod pattern;
+mod redaction;
 mod sample;
 mod sampler;
 mod settings;

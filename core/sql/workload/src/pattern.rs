@@ -3,7 +3,7 @@
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind};
 
-use crate::sample::{Form, Sample, Sql};
+use crate::sample::Sample;
 
 /// A statement without its values.
 pub(crate) struct Pattern {
@@ -11,22 +11,6 @@ pub(crate) struct Pattern {
     pub(crate) text: String,
     /// A bit for each class of string among the values. Servers may agree on one class and disagree on another.
     pub(crate) classes: u8,
-}
-
-impl Sample {
-    /// Removes the values of everything but a single query or DML statement. The others may have the password of an
-    /// account, and are never sent to a server.
-    #[must_use]
-    pub fn without_passwords(self) -> Self {
-        const VERBS: [&str; 6] = ["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"];
-        let pattern = Pattern::of(&self).text;
-        let text = pattern.replace(char::is_whitespace, "").to_ascii_uppercase();
-        let text = text.trim_matches(['(', ';']);
-        if VERBS.iter().any(|it| text.starts_with(it)) && !text.contains(';') && !text.contains("PASSWORD(") {
-            return self;
-        }
-        Self { sql: Sql::new(pattern), form: self.form.max(Form::Digest), ..self }
-    }
 }
 
 impl Pattern {

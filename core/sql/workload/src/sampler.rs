@@ -84,7 +84,6 @@ impl Sampler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Form, Sample, Sql};
 
     fn shape(sql: &str) -> Shape {
         Shape::of(b"shop", &Settings::default(), sql.as_bytes())
@@ -114,20 +113,5 @@ mod tests {
         sampler.on_call(Shape(2), &mut record);
         assert_eq!(weights.pop(), Some(2));
         assert!(weights.len() < 1_000 && (99_000..=100_000).contains(&weights.iter().sum::<u64>()));
-    }
-
-    #[test]
-    fn only_queries_and_dml_keep_their_values() {
-        for (sql, is_kept) in [
-            ("(select 'secret');", true),
-            ("/* app */ UPDATE t SET a = 'secret'", true),
-            ("ALTER USER u IDENTIFIED BY \"secret\"", false),
-            ("SET PASSWORD = 'secret'", false),
-            ("SELECT 1; CREATE USER u IDENTIFIED BY 'secret'", false),
-            ("UPDATE mysql.user SET authentication_string = PASSWORD('secret')", false),
-        ] {
-            let sample = Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() };
-            assert_eq!(sample.without_passwords().sql.reveal().contains("secret"), is_kept, "{sql}");
-        }
     }
 }

@@ -100,6 +100,63 @@ fn patterns_have_no_values() {
 }
 
 #[test]
+fn a_log_keeps_no_password() {
+    for (sql, kept) in [
+        ("CHANGE MASTER TO MASTER_PASSWORD = 'secret'", "CHANGE MASTER …"),
+        ("START REPLICA USER = 'u' PASSWORD = 'secret'", "START REPLICA …"),
+        ("CLONE INSTANCE FROM u@h:3306 IDENTIFIED BY 'secret'", "CLONE INSTANCE …"),
+        ("CREATE SERVER s FOREIGN DATA WRAPPER mysql OPTIONS (PASSWORD 'secret')", "CREATE SERVER …"),
+        ("CREATE TABLE shop.t (a INT) CONNECTION = 'mysql://u:secret@h/d/t'", "CREATE TABLE shop.t …"),
+        ("SET STATEMENT max_statement_time = 1 FOR ALTER USER u IDENTIFIED BY 'secret'", "SET STATEMENT …"),
+        ("SET @sql = 'SET PASSWORD = ''secret'''", "SET …"),
+        ("PREPARE s FROM 'SET PASSWORD = ''secret'''", "PREPARE s …"),
+        ("EXECUTE IMMEDIATE 'SET PASSWORD = ?' USING 'secret'", "EXECUTE IMMEDIATE …"),
+        ("CALL shop.add_account('u', 'secret')", "CALL shop.add_account …"),
+        // The server refuses these, but logs them.
+        ("ALTER USER u IDENTIFIED BY secret", "ALTER USER …"),
+        ("ALTER USER u IDENTIFIED BY `secret`", "ALTER USER …"),
+        ("SELECT 1;\nCREATE USER u IDENTIFIED BY 'secret'", "SELECT …"),
+        ("/*!999999 SELECT */ SET PASSWORD = 'secret'", "SELECT SET …"),
+        ("SELECT 1 /*M!100100 ; SET PASSWORD = 'secret' */", "SELECT …"),
+        // The server's sql_mode has NO_BACKSLASH_ESCAPES, which the log does not show.
+        (r"ALTER USER 'u\' IDENTIFIED BY 'my.secret'", "ALTER USER …"),
+        (r"SELECT 'a\'; SET PASSWORD = 'secret'", "SELECT …"),
+        ("SELECT a FROM t WHERE b = password ('secret')", "SELECT a FROM t WHERE b = password (?)"),
+        ("SELECT AES_DECRYPT(a, 'secret') FROM t", "SELECT AES_DECRYPT(a, ?) FROM t"),
+        ("UPDATE `mysql`.servers SET password = 'secret'", "UPDATE `mysql`.servers SET password = ?"),
+        ("SELECT 'secret' INTO @password", "SELECT ? INTO @password"),
+        ("SELECT @password := 'secret'", "SELECT @password := ?"),
+    ] {
+        let workload = read(&format!("\t\t 1 Query\t{sql}")).unwrap();
+        let sample = &workload.kinds()[0].samples[0];
+        assert_eq!(sample.sql.reveal(), kept);
+        assert_ne!(sample.form, Form::Complete, "{sql}");
+        assert!(!serde_json::to_string(&workload).unwrap().contains("secret"), "{sql}");
+
+        // The leader records the samples of the proxies again.
+        let mut merged = Workload::default();
+        merged.merge(&workload);
+        assert_eq!(merged, workload, "{sql}");
+    }
+    let in_mysql = read("\t\t 1 Init DB\tmysql\n\t\t 1 Query\tUPDATE user SET password = 'secret'").unwrap();
+    assert_eq!(in_mysql.kinds()[0].samples[0].sql.reveal(), "UPDATE user SET password = ?");
+}
+
+#[test]
+fn queries_and_dml_keep_their_text() {
+    for sql in [
+        "(select 'alice');",
+        "/* app */ UPDATE t SET password = 'alice; SET'",
+        r"SELECT /*!40001 SQL_NO_CACHE */ 'O\'Hara', @@version, @a",
+        "INSERT INTO passwords (a) VALUES ('mysql.user'); SELECT 1",
+    ] {
+        let workload = recorded([sql]);
+        let sample = &workload.kinds()[0].samples[0];
+        assert_eq!((sample.sql.reveal(), sample.form), (sql, Form::Complete));
+    }
+}
+
+#[test]
 fn a_late_sample_of_another_class_is_kept() {
     let logins = (0..100).map(|it| format!("user{it}")).chain(["ALICE".to_owned()]);
     let workload = recorded(logins.map(|it| format!("SELECT '{it}'")));

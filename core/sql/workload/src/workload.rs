@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use crate::pattern::Pattern;
+use crate::redaction::redact;
 use crate::sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
 
 /// A workload travels in one gRPC message.
@@ -46,8 +47,10 @@ pub struct Kind {
 
 impl Workload {
     /// Adds `n_calls` calls of the kind that `sample` belongs to. A sample that is too long, or that was not valid
-    /// UTF-8, is kept without its values.
-    pub fn record(&mut self, database: &str, mut sample: Sample, n_calls: u64) {
+    /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. Of any other
+    /// statement, only the first two words and the qualified names are kept.
+    pub fn record(&mut self, database: &str, sample: Sample, n_calls: u64) {
+        let mut sample = redact(database, sample);
         let Pattern { text: mut pattern, classes } = Pattern::of(&sample);
         if pattern.len() > MAX_STATEMENT_BYTES {
             pattern = pattern.chars().take(EXCERPT_CHARS).collect();
