@@ -86,6 +86,7 @@ reference: setup
 	UPDATE_EXPECT=1 cargo test --locked --workspace --test manual reference_
 
 # Licences, duplicates, origins and known weaknesses of the crates that we depend on: deny.toml.
+# Without a network the weaknesses are skipped, unless ADVISORIES=required.
 ## Develop: Check the licences and advisories of the dependencies
 deny:
 	@.ci/deny

@@ -53,6 +53,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - run: make deny ADVISORIES=required
       - run: make dist
       - run: make dist-test
       - uses: actions/upload-artifact@v4

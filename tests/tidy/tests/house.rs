@@ -151,6 +151,12 @@ fn make_describes_every_target() {
 }
 
 #[test]
+fn a_release_requires_the_advisory_check() {
+    let output = Command::new(root().join("tests/deploy/advisories.sh")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 fn sizes_are_shown() {
     let sizes = sizes::measure(&tree::sources(&root()).unwrap());
     println!("{sizes}");
