@@ -86,7 +86,7 @@ impl Accounts {
 }
 
 async fn list(servers: &Servers, side: Side) -> Result<Listing> {
-    let mut conn = Connector::new(servers.config(side), Purpose::Check).connect().await?;
+    let mut conn = Connector::new(&servers.config(side).without_function_check(), Purpose::Check).connect().await?;
     // A server matches both the client's name and its IP address, but USER() shows only the name if there is one.
     let own_ip = local_ip(&servers.address(side)).await?;
     let seen: String = typed::first(&mut conn, "SELECT SUBSTRING_INDEX(USER(), '@', -1)").await?.unwrap_or_default();

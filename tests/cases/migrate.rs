@@ -10,6 +10,8 @@ mod grants;
 mod install;
 #[path = "migrate/interruptions.rs"]
 mod interruptions;
+#[path = "migrate/invoker_functions.rs"]
+mod invoker_functions;
 #[path = "migrate/options.rs"]
 mod options;
 #[path = "migrate/passwords.rs"]

@@ -22,6 +22,9 @@ pub struct DbConfig {
     pub external_password: Option<ExternalPassword>,
     /// The user's request; see [`Self::allows_cleartext`].
     pub enable_cleartext_plugin: bool,
+    /// DM uses the account on MariaDB even if another user's function could run with it (ADR 98).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_invoker_functions: bool,
     /// Session variables of the user, keys in lower case.
     pub session: BTreeMap<String, String>,
     pub tls: Option<TlsConfig>,
@@ -31,6 +34,13 @@ impl DbConfig {
     /// Whether `mysql_clear_password` may be used: only on request, and only if the server's certificate is verified.
     pub fn allows_cleartext(&self) -> bool {
         self.enable_cleartext_plugin && self.tls.as_ref().is_some_and(|tls| !tls.skip_verify)
+    }
+
+    /// The same login for sessions that open no view, and that a user must not be able to prevent by creating a
+    /// function, such as the one that lifts a write block.
+    #[must_use]
+    pub fn without_function_check(&self) -> Self {
+        Self { accept_invoker_functions: true, ..self.clone() }
     }
 }
 

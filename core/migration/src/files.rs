@@ -141,6 +141,9 @@ fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
     if url.enable_cleartext_plugin {
         text += "  enable-cleartext-plugin: true\n";
     }
+    if url.accept_invoker_functions {
+        text += "  accept-invoker-functions: true\n";
+    }
     if !url.security.is_empty() {
         text += &mapping(&json!({"security": url.security.iter().cloned().collect::<Value>()}), 1);
     }

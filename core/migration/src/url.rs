@@ -21,6 +21,7 @@ pub struct DatabaseUrl {
     /// The parameter `password-env` or `password-file`.
     pub external_password: Option<ExternalPassword>,
     pub(crate) enable_cleartext_plugin: bool,
+    pub(crate) accept_invoker_functions: bool,
     /// Without the brackets of an IPv6 address. Several addresses stay as they were written.
     pub host: String,
     pub port: u16,
@@ -59,6 +60,7 @@ impl DatabaseUrl {
             database: Some(decode(database.trim_end_matches('/'))?).filter(|name| !name.is_empty()),
             external_password: None,
             enable_cleartext_plugin: false,
+            accept_invoker_functions: false,
             security: Security::new(),
         };
         url.set_parameters(query)?;
@@ -80,6 +82,10 @@ impl DatabaseUrl {
                 ("enable-cleartext-plugin", value) => {
                     self.enable_cleartext_plugin =
                         value.parse().map_err(|_| "needs true or false for enable-cleartext-plugin")?;
+                }
+                ("accept-invoker-functions", value) => {
+                    self.accept_invoker_functions =
+                        value.parse().map_err(|_| "needs true or false for accept-invoker-functions")?;
                 }
                 other => tls.push(other),
             }
@@ -107,7 +113,7 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
             None if key == "ssl-mode" => mode = Some(value.to_uppercase().replace('-', "_")),
             None => {
                 return Err(
-                    "has a parameter other than ssl-mode, ssl-ca, ssl-cert, ssl-key, password-env, password-file and enable-cleartext-plugin",
+                    "has a parameter other than ssl-mode, ssl-ca, ssl-cert, ssl-key, password-env, password-file, enable-cleartext-plugin and accept-invoker-functions",
                 );
             }
         }

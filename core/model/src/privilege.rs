@@ -18,6 +18,7 @@
 
 mod duty;
 mod grants;
+pub mod invoker;
 pub mod line;
 mod missing;
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! in instead, and `wire::proxy` hands it the authenticated connection.
 
 pub mod addresses;
+pub mod invoker_functions;
 pub mod liveness;
 pub mod packet_buffers;
 pub mod password;
@@ -86,6 +87,11 @@ impl Connector {
         self.changed(|inner| inner.opts = opts.into())
     }
 
+    /// See [`DbConfig::without_function_check`].
+    fn without_function_check(&self) -> Self {
+        self.changed(|inner| inner.config = inner.config.without_function_check())
+    }
+
     pub fn config(&self) -> &DbConfig {
         &self.inner.config
     }
@@ -95,7 +101,8 @@ impl Connector {
     }
 
     /// Connects and sets the session up. Fails after the connect timeout at the latest, which begins when one of several
-    /// addresses has been [chosen](addresses::locate).
+    /// addresses has been [chosen](addresses::locate). On MariaDB it fails with an [`invoker_functions::Refusal`] if
+    /// another user's function could run in the session.
     pub async fn connect(&self) -> Result<Conn> {
         let located = self.located().await?;
         let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*located.inner;
@@ -141,7 +148,11 @@ impl Connector {
         let found: Option<(String, Option<String>)> =
             typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
         let (version, comment) = found.unwrap_or_default();
-        self.set_up(&mut conn, Product::of(&version, &comment.unwrap_or_default())).await?;
+        let product = Product::of(&version, &comment.unwrap_or_default());
+        self.set_up(&mut conn, product).await?;
+        if product == Product::MariaDb && !self.inner.config.accept_invoker_functions {
+            Box::pin(invoker_functions::check(&mut conn, &self.inner.config)).await?;
+        }
         Ok(conn)
     }
 

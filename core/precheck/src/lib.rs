@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use dm_config::{SubtaskConfig, TaskConfig, Warning};
 use dm_model::error::Scope;
-use dm_mysql::addresses::AddressError;
+use dm_mysql::{addresses::AddressError, connector::invoker_functions::Refusal};
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -162,6 +162,7 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
             | dm_mysql::Error::Password(_)),
         ) => Err(Unreachable { scope, error }),
         Unseen::Failed(error) if error.downcast_ref::<AddressError>().is_some() => Err(Unreachable { scope, error }),
+        Unseen::Failed(error) if error.downcast_ref::<Refusal>().is_some() => Err(Unreachable { scope, error }),
         unseen => Ok(unseen),
     };
     let Both { source, target } = seen;

@@ -58,10 +58,10 @@ fn hidden_finding((kinds, privileges): (String, String)) -> Finding {
 
 /// The kinds of objects that `information_schema` silently omits for this user, and the privileges that it lacks.
 fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)> {
+    // A routine is also listed for an account that may call it.
+    let sees_routines = databases.iter().all(|name| grants.can_call_in(name)) || grants.allow(Duty::ReadRoutines);
     let databases = Databases::named(databases.iter().copied());
     let missing = |duty| grants.missing(&[duty], &databases);
-    // A routine is also listed for an account that may call it.
-    let sees_routines = missing(Duty::CallFunctions).is_empty() || grants.allow(Duty::ReadRoutines);
     let kinds = [
         ("triggers", missing(Duty::ReadTriggers).names().join(", ")),
         ("events", missing(Duty::ReadEvents).names().join(", ")),

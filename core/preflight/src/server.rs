@@ -9,7 +9,7 @@ use dm_model::{
     error::{Chain, Report, Retry},
     privilege::Grants,
 };
-use dm_mysql::{Product, ServerFacts, inspector::Inspector, schema::TableEntry};
+use dm_mysql::{Product, ServerFacts, connector::invoker_functions::Refusal, inspector::Inspector, schema::TableEntry};
 
 /// `ER_ACCESS_DENIED_ERROR` and `ER_ACCESS_DENIED_NO_PASSWORD_ERROR`.
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
@@ -31,7 +31,7 @@ impl Server {
     /// Logs in. `title` names the server in messages.
     ///
     /// # Errors
-    /// [`LOGIN_REFUSED`], [`UNREACHABLE`], or the code of a password that cannot be read or sent.
+    /// [`LOGIN_REFUSED`], [`UNREACHABLE`], the code of a password that cannot be read or sent, or that of a [`Refusal`].
     pub async fn connect(title: String, config: DbConfig) -> Result<Self, Report> {
         match Inspector::connect(&config).await {
             Ok(inspector) => Ok(Self { title, inspector }),
@@ -40,6 +40,7 @@ impl Server {
                 report.message = format!("cannot log in to {title}: {}", Chain(&error));
                 Err(report)
             }
+            Err(error) if error.downcast_ref::<Refusal>().is_some() => Err(Report::of(&error, Retry::Never)),
             Err(error) if error.number().is_some_and(|number| ACCESS_DENIED.contains(&number)) => {
                 Err(refusal(LOGIN_REFUSED, format!("{title} refused the login: {}", cause(&error))))
             }

@@ -32,7 +32,8 @@ pub(crate) struct MigrateArgs {
     /// A missing password comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, or else from a prompt. For TLS, append
     /// `?ssl-mode=` with REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` with files.
     /// `password-file=PATH` is read for each connection, and like `password-env=NAME` it is never stored. IAM tokens
-    /// also need `enable-cleartext-plugin=true`.
+    /// also need `enable-cleartext-plugin=true`. `accept-invoker-functions=true` accepts that other users' functions
+    /// can run with this account on MariaDB.
     #[arg(value_name = "URL", required = true)]
     pub(crate) urls: Vec<String>,
     /// Migrate only these tables: `table` or `database.table`, comma-separated; a name may end in `*`

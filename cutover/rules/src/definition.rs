@@ -6,6 +6,8 @@ use dm_ddl::{
 };
 use dm_model::name::quote_identifier;
 
+use crate::tokens::Tokens;
+
 /// The result of SHOW CREATE.
 #[derive(Debug, Clone, Default)]
 pub struct Definition {
@@ -42,6 +44,44 @@ impl Definition {
             format!("SET {literals}, sql_mode = '{}', time_zone = '{zone}'", plain(&modes.join(","))),
             self.sql.clone(),
         ]
+    }
+
+    /// Whether this routine has SQL SECURITY INVOKER. A body that contains the same line counts, too.
+    pub fn runs_as_invoker(&self) -> bool {
+        self.sql.contains("\n    SQL SECURITY INVOKER\n")
+    }
+
+    /// A function for MariaDB with the definer, name, parameters and type of this one, which only returns NULL. The
+    /// types matter, because a view stores the conversions that they require.
+    #[must_use]
+    pub fn to_stub(&self) -> Self {
+        let tokens = Tokens::in_context(&self.sql, &self.context());
+        let open = tokens.find(0, &["("]).unwrap_or(0);
+        let close = tokens.group_end(open + 1);
+        // Servers print the result's type themselves, and end the line after it.
+        let end = (close..tokens.len()).find(|idx| tokens.slice(close..idx + 1).contains('\n')).unwrap_or(close);
+        let is_oracle = tokens.is(close + 1, &["RETURN"]);
+        let is_aggregate = tokens.find(0, &["AGGREGATE", "FUNCTION"]).is_some_and(|idx| idx < open);
+        let body = match (is_oracle, is_aggregate) {
+            (false, false) => "RETURN NULL",
+            (false, true) => {
+                "BEGIN DECLARE CONTINUE HANDLER FOR NOT FOUND RETURN NULL; LOOP FETCH GROUP NEXT ROW; END LOOP; END"
+            }
+            (true, false) => "AS BEGIN RETURN NULL; END",
+            (true, true) => {
+                "AS BEGIN LOOP FETCH GROUP NEXT ROW; END LOOP; EXCEPTION WHEN NO_DATA_FOUND THEN RETURN NULL; END"
+            }
+        };
+        Self {
+            sql: format!("{} DETERMINISTIC NO SQL SQL SECURITY DEFINER {body}", tokens.slice(0..end)),
+            ..self.clone()
+        }
+    }
+
+    /// The same as MariaDB's CREATE OR REPLACE.
+    #[must_use]
+    pub fn to_replacement(&self) -> Self {
+        Self { sql: self.sql.replacen("CREATE", "CREATE OR REPLACE", 1), ..self.clone() }
     }
 
     /// Whether `sql`, which the server has converted to UTF-8, means the same as the `stored` bytes in `charset`.
@@ -90,6 +130,22 @@ fn ascii_characters(mut text: &[u8], charset: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stub_keeps_the_signature_and_nothing_of_the_body() {
+        let stub = |head: &str| {
+            let sql = format!("{head}\n    SQL SECURITY INVOKER\nRETURN steal()");
+            let definition = Definition { sql, ..Definition::default() };
+            assert!(definition.runs_as_invoker());
+            let rest = definition.to_stub().sql.strip_prefix(head).unwrap().to_owned();
+            rest.strip_prefix(" DETERMINISTIC NO SQL SQL SECURITY DEFINER ").unwrap().to_owned()
+        };
+        let hostile =
+            "CREATE DEFINER=`a(`@`%` FUNCTION `f)`(a DECIMAL(4,\n2), b ENUM(')')) RETURNS char(1) CHARSET latin1";
+        assert_eq!(stub(hostile), "RETURN NULL");
+        assert_eq!(stub("CREATE FUNCTION f() RETURN int(11)"), "AS BEGIN RETURN NULL; END");
+        assert!(stub("CREATE AGGREGATE FUNCTION f(a INT) RETURNS int(11)").contains("FETCH GROUP NEXT ROW"));
+    }
 
     #[test]
     fn a_conversion_must_keep_tokens_and_values() {

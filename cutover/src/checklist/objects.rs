@@ -3,6 +3,7 @@
 //! What the target lacks and can take becomes a [`Program`] of the plan. The cutover never replaces an object that the
 //! target has.
 
+mod functions;
 mod restoration;
 mod source;
 mod target;
@@ -31,7 +32,7 @@ use dm_mysql::inspector::Inspector;
 use crate::{Address, Inventory, Migration, Result};
 
 pub(crate) use self::user::current_user;
-use self::{restoration::Restoration, source::SourceObjects};
+use self::{functions::Functions, restoration::Restoration, source::SourceObjects};
 use crate::checklist::{definitions, dialects, problem::ChecklistProblem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
@@ -49,6 +50,7 @@ pub(crate) struct Objects {
     /// What the target lacks, in the order of creation.
     missing: Vec<Creation>,
     creatable: Vec<Creation>,
+    functions: Functions,
     /// The target's events that are disabled there and enabled in a source, as after a cutover in the other direction.
     disabled_events: Vec<Object>,
     /// Empty if there are several sources, because they have no reverse task.
@@ -69,8 +71,8 @@ struct Existing {
 impl Objects {
     pub(crate) async fn read(migration: &Migration, inventory: &Inventory) -> Result<Self> {
         let (mut target, address) = (migration.connect_target().await?, migration.target_address());
-        let in_target = definitions::stored_objects(&mut target).await?;
-        let in_target: BTreeMap<_, _> = in_target.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
+        let stored = definitions::stored_objects(&mut target).await?;
+        let in_target: BTreeMap<_, _> = stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
         let runs_events = target.is_on("event_scheduler").await?;
         let mut objects = Self { round_trip: round_trip(&mut target).await?, ..Self::default() };
         let (mut existing, mut events) = (Vec::new(), Vec::new());
@@ -96,6 +98,7 @@ impl Objects {
                 objects.restorations = read.restorations;
             }
         }
+        objects.functions = Box::pin(Functions::read(migration, &mut target, &stored, &mut objects.missing)).await?;
         objects.missing = target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing)).await?;
         // The finding about the source's privileges has the fix for these.
         let is_hidden =
@@ -152,17 +155,13 @@ impl Objects {
     }
 
     pub(crate) fn programs(&self) -> Vec<Program> {
-        let program = |role, it: &Creation| Program {
-            role,
-            title: it.title(),
-            create: it.definition.statements(&it.name.schema),
-            drop: it.drop_sql(),
-        };
-        let created = self.creatable.iter().map(|it| match it.object.kind {
-            Kind::Function | Kind::Procedure | Kind::View => program(Role::Passive, it),
-            Kind::Trigger => program(Role::Trigger, it),
-            Kind::Event => program(Role::Event, it),
+        let passive: Vec<&Creation> = self.creatable.iter().filter(|it| is_passive(it)).collect();
+        let active = self.creatable.iter().filter_map(|it| match it.object.kind {
+            Kind::Function | Kind::Procedure | Kind::View => None,
+            Kind::Trigger => Some(program(Role::Trigger, it)),
+            Kind::Event => Some(program(Role::Event, it)),
         });
+        let created = self.functions.programs(&passive).into_iter().chain(active);
         let enabled = self.disabled_events.iter().map(|it| Program {
             role: Role::Event,
             title: format!("EVENT {}", it.name),
@@ -274,6 +273,11 @@ async fn round_trip(server: &mut Inspector) -> Result<Duration> {
         shortest = shortest.min(start.elapsed());
     }
     Ok(shortest)
+}
+
+fn program(role: Role, creation: &Creation) -> Program {
+    let create = creation.definition.statements(&creation.name.schema);
+    Program { role, title: creation.title(), create, drop: creation.drop_sql() }
 }
 
 fn is_passive(creation: &Creation) -> bool {

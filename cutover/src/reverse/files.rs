@@ -89,6 +89,9 @@ fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
     if server.enable_cleartext_plugin {
         login["enable-cleartext-plugin"] = true.into();
     }
+    if server.accept_invoker_functions {
+        login["accept-invoker-functions"] = true.into();
+    }
     if !server.session.is_empty() {
         login["session"] = json!(server.session);
     }

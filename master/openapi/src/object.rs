@@ -80,7 +80,7 @@ fn unmask_external(login: &mut Value, stored: &Value) {
         login["password"] = "".into();
         return;
     }
-    for key in ["password_env", "password_file", "enable_cleartext_plugin"] {
+    for key in ["password_env", "password_file", "enable_cleartext_plugin", "accept_invoker_functions"] {
         if login[key].is_null() && !stored[key].is_null() {
             login[key] = stored[key].clone();
         }

@@ -42,6 +42,7 @@ Source:
     password_env: {type: string, description: "Instead of password: an environment variable of the masters and workers, within their allowed-password-env."}
     password_file: {type: string, description: "Instead of password: a file on the masters and workers, within their allowed-password-paths."}
     enable_cleartext_plugin: {type: boolean, description: Allows mysql_clear_password. Requires security.}
+    accept_invoker_functions: {type: boolean, description: Accepts that functions of other users can run with this account on MariaDB.}
     enable_gtid: {type: boolean, default: false}
     enable: {type: boolean, default: false, description: Must be true before this API starts a task on the source.}
     flavor: {type: string, description: mysql or mariadb; detected if omitted.}
@@ -152,6 +153,7 @@ TaskTargetDataBase:
     password_env: {type: string, description: "Instead of password: an environment variable of the masters and workers, within their allowed-password-env."}
     password_file: {type: string, description: "Instead of password: a file on the masters and workers, within their allowed-password-paths."}
     enable_cleartext_plugin: {type: boolean, description: Allows mysql_clear_password. Requires security.}
+    accept_invoker_functions: {type: boolean, description: Accepts that functions of other users can run with this account on MariaDB.}
     security: {$ref: Security}
     session: {$ref: TaskTargetSession}
 TaskTargetSession:

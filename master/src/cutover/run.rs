@@ -120,7 +120,9 @@ impl Run<'_> {
     /// Sets the mark in the target that forbids repairs and restarts, also to other clusters.
     pub(super) async fn mark_cut_over(&self, is_cut_over: bool) -> Result<()> {
         let marks = self.migration.sources.iter().map(|source| async move {
-            Box::pin(ValidationStore::connect(&source.config)).await?.set(Setting::CutOver(is_cut_over)).await
+            let mut config = source.config.clone();
+            config.target = config.target.without_function_check();
+            Box::pin(ValidationStore::connect(&config)).await?.set(Setting::CutOver(is_cut_over)).await
         });
         try_join_all(marks).await?;
         Ok(())

@@ -58,7 +58,9 @@ pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Pro
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
     let address = server.address();
     run.migration.say(format!("a connection to {address}"));
-    let mut session = Box::pin(Inspector::connect(server)).await?;
+    // The checklist has made that check, and an undo must be possible whatever a user has created since.
+    let server = server.without_function_check();
+    let mut session = Box::pin(Inspector::connect(&server)).await?;
     let cluster = run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
     let lock = format!("dm-{}", reverse_source_id(&format!("{cluster}/{side}")));
     let began = Instant::now();

@@ -258,7 +258,7 @@ pub fn config_with_target(context: &Context, state: &State, id: &SubtaskId) -> R
 
 fn target(leading: &LeaderState, config: &SubtaskConfig, epoch: Epoch) -> FenceTarget {
     FenceTarget::new(
-        &Connector::new(&config.target, Purpose::Applier),
+        &Connector::new(&config.target.without_function_check(), Purpose::Applier),
         config.meta_schema.clone(),
         config.id.clone(),
         leading.cluster.local().cluster_id().cloned().unwrap_or_else(|| ClusterId(String::new())),

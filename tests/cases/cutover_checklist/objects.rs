@@ -72,7 +72,8 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(shop: &Sh
         ok(checklist::remove(&mut session, program).await)?;
     }
     let again = shop.expect(Topic::Objects, &[]).await?;
-    ensure!(again.programs == found.programs && again.irreversible.is_empty(), "{:?}", again.irreversible);
+    ensure!(again.irreversible.is_empty(), "{:?}", again.irreversible);
+    ensure!(review(&migration).await?.programs == found.programs);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use crate::fixture::{LIMIT, Run, Shop};
 
 /// Runs the statements of the output, each on the server whose heading precedes it.
-async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
+pub(crate) async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
     let (source, target) = output.split_once("Run this on the target").unwrap_or((output, ""));
     for (server, text) in [(&shop.source, source), (&shop.target, target)] {
         server.execute_as_root(&text.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>()).await?;

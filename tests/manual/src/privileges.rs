@@ -71,6 +71,7 @@ rows! {
     CreateViews, "target", "create views";
     CallFunctions, "target", "create views that call functions";
     CreateRoutines, "target", "create routines";
+    RevokeExecute, "target", "give up EXECUTE on the functions that it creates";
     CreateTriggers, "both", "create and drop triggers";
     CreateEvents, "both", "create and disable events";
     CreateLoggedPrograms, "both", "create triggers and functions with a binlog, unless `log_bin_trust_function_creators` is on";

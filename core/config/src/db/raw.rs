@@ -37,6 +37,10 @@ pub struct Db {
     /// certificate. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enable_cleartext_plugin: Option<bool>,
+    /// Uses an account with EXECUTE on MariaDB even if a less privileged user can alter a SQL SECURITY INVOKER function,
+    /// and can thereby run statements with this account. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept_invoker_functions: Option<bool>,
     /// Ignored: the server reports its packet size itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_allowed_packet: Option<i64>,
@@ -159,6 +163,7 @@ impl Db {
             password: Password(secret::decrypt_or_plain(key, &given)),
             external_password: self.external_password().map_err(|text| problem(section, text))?,
             enable_cleartext_plugin: self.enable_cleartext_plugin.unwrap_or(false),
+            accept_invoker_functions: self.accept_invoker_functions.unwrap_or(false),
             session,
             tls: self.security.as_ref().map(|security| security.resolve(section)).transpose()?.flatten(),
         };

@@ -3,6 +3,7 @@
 //! MySQL 8.0 and MariaDB 10.5 have split SUPER into smaller privileges. DM asks for the smaller one, and accepts SUPER
 //! where it still implies that one: in every MySQL up to 9.7, and in MariaDB before 11.0.
 
+use super::line::GRANT_OPTION;
 use crate::{Product, Provider, server::Platform};
 
 /// Something that DM does in a server, and that needs privileges.
@@ -56,8 +57,10 @@ pub enum Duty {
     ReadTriggers,
     ReadEvents,
     ReadRoutines,
-    /// Creating a view that calls a stored function.
+    /// Creating a view that calls a stored function. In MariaDB, DM must not have EXECUTE: see [`super::invoker`].
     CallFunctions,
+    /// Revoking the EXECUTE that MariaDB grants to the creator of a function.
+    RevokeExecute,
     /// Each of these includes dropping the object again.
     CreateViews,
     CreateRoutines,
@@ -123,8 +126,14 @@ impl Duty {
     /// Reading the definitions of views and stored programs.
     pub const READ_OBJECTS: &[Self] = &[Self::ReadViews, Self::ReadTriggers, Self::ReadEvents, Self::ReadRoutines];
     /// Creating views and stored programs, apart from their definers.
-    pub const CREATE_OBJECTS: &[Self] =
-        &[Self::CallFunctions, Self::CreateViews, Self::CreateRoutines, Self::CreateTriggers, Self::CreateEvents];
+    pub const CREATE_OBJECTS: &[Self] = &[
+        Self::CallFunctions,
+        Self::CreateViews,
+        Self::CreateRoutines,
+        Self::RevokeExecute,
+        Self::CreateTriggers,
+        Self::CreateEvents,
+    ];
     /// Keeping whatever DEFINER an object has.
     pub const KEEP_ANY_DEFINER: &[Self] = &[Self::KeepDefiners, Self::KeepOrphanDefiners, Self::ActOnSystemUsers];
 
@@ -225,7 +234,12 @@ impl Duty {
             Self::ReadRoutines if mysql((8, 0, 20)) => global("SHOW_ROUTINE", &["SELECT"]),
             Self::ReadRoutines if mysql((8, 0, 0)) => global("SELECT", &[]),
             Self::ReadRoutines => select("mysql", "proc"),
-            Self::CallFunctions => migrated(&["EXECUTE"]),
+            Self::CallFunctions if !is_mariadb => migrated(&["EXECUTE"]),
+            // An account that has EXECUTE on the whole database has nothing to revoke.
+            Self::RevokeExecute if is_mariadb => {
+                vec![Need { privilege: GRANT_OPTION, substitutes: &["EXECUTE"], scope: Scope::Migrated }]
+            }
+            Self::CallFunctions | Self::RevokeExecute => Vec::new(),
             Self::CreateViews => migrated(&["CREATE VIEW", "DROP"]),
             Self::CreateRoutines => migrated(&["CREATE ROUTINE", "ALTER ROUTINE"]),
             Self::CreateLoggedPrograms => global("SUPER", &[]),

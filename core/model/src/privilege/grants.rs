@@ -99,6 +99,11 @@ impl Grants {
         self.allow_where_migrated(duty, |privilege| self.has_on_object(privilege, "", table))
     }
 
+    /// Whether the account has EXECUTE on all routines of `database`, whether or not DM needs that.
+    pub fn can_call_in(&self, database: &str) -> bool {
+        self.has_on_database("EXECUTE", database)
+    }
+
     /// `has_on_migrated` decides about the privileges for which the table of duties names no fixed objects.
     fn allow_where_migrated(&self, duty: Duty, has_on_migrated: impl Fn(&str) -> bool) -> bool {
         let is_met = |need: &Need| {

@@ -10,6 +10,8 @@ use crate::{TableName, name::quote_identifier};
 
 /// The name that stands for every privilege of a level.
 pub const ALL: &str = "ALL PRIVILEGES";
+/// GRANT accepts it among the privileges, and SHOW GRANTS prints it as a clause. [`ALL`] does not include it.
+pub(super) const GRANT_OPTION: &str = "GRANT OPTION";
 const QUOTES: [char; 3] = ['`', '\'', '"'];
 const PUNCTUATION: [char; 5] = [',', '(', ')', '.', '@'];
 
@@ -105,7 +107,8 @@ impl Line {
 impl Grant {
     /// Whether it names `privilege` or [`ALL`], and not only for some columns.
     pub(super) fn includes(&self, privilege: &str) -> bool {
-        self.privileges.iter().any(|held| held.column.is_none() && (held.name == privilege || held.name == ALL))
+        let names = |name: &str| self.privileges.iter().any(|held| held.column.is_none() && held.name == name);
+        names(privilege) || if privilege == GRANT_OPTION { self.has_grant_option } else { names(ALL) }
     }
 }
 

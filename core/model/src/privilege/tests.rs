@@ -105,12 +105,21 @@ fn the_statements_add_what_is_missing_and_take_nothing_away() {
             let after = Grants::parse(platform, "dm@%", &lines);
 
             assert!(after.missing(&[Duty::ReadTriggers], &databases).is_empty(), "{platform:?}: {lines:#?}");
-            for duty in [Duty::ReadTables, Duty::CallFunctions] {
-                let is_lost = before.allow_on_database(duty, "my_app") && !after.allow_on_database(duty, "my_app");
-                assert!(!is_lost, "{platform:?}: {lines:#?}");
-            }
+            let reads = |grants: &Grants| grants.allow_on_database(Duty::ReadTables, "my_app");
+            assert!(reads(&after) || !reads(&before), "{platform:?}: {lines:#?}");
+            assert!(after.can_call_in("my_app") || !before.can_call_in("my_app"), "{platform:?}: {lines:#?}");
         }
     }
+}
+
+#[test]
+fn mariadb_is_asked_for_the_grant_option_and_never_for_execute() {
+    let (duties, databases) = ([Duty::CallFunctions, Duty::RevokeExecute], Databases::named(["app"]));
+    let lacking = |platform, line: &str| Grants::parse(platform, "dm@%", &[line]).missing(&duties, &databases).names();
+    assert_eq!(lacking(MYSQL_8_4, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["EXECUTE"]);
+    assert_eq!(lacking(MARIADB_11_8, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["GRANT OPTION"]);
+    assert!(lacking(MARIADB_11_8, "GRANT SELECT ON `app`.* TO `dm`@`%` WITH GRANT OPTION").is_empty());
+    assert!(lacking(MARIADB_11_8, "GRANT ALL PRIVILEGES ON *.* TO `dm`@`%`").is_empty());
 }
 
 #[test]

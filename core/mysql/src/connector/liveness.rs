@@ -33,6 +33,7 @@ impl Heartbeat {
     /// # Errors
     /// The login fails in a way that needs an operator.
     pub async fn start(connector: &Connector) -> Result<Self> {
+        let connector = connector.without_function_check();
         let conn = match connector.connect().await {
             Err(error) if error.retry() == Retry::Never => return Err(error),
             connected => connected.ok(),
@@ -97,7 +98,7 @@ pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::
 
 /// False also if a load balancer leads to another server, which cannot know.
 async fn is_gone(connector: &Connector, session: &ServerFacts) -> Result<bool> {
-    let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+    let mut conn = connector.without_function_check().for_purpose(Purpose::Check).connect().await?;
     if facts(&mut conn).await?.server_uuid != session.server_uuid {
         return Ok(false);
     }

@@ -75,6 +75,7 @@ impl User {
             Kind::Trigger => Duty::CreateTriggers,
             Kind::Event => Duty::CreateEvents,
         }];
+        duties.extend((object.kind == Kind::Function).then_some(Duty::RevokeExecute));
         if self.distrusts_programs && matches!(object.kind, Kind::Function | Kind::Trigger) {
             duties.push(Duty::CreateLoggedPrograms);
         }

@@ -19,6 +19,7 @@ pub(super) fn to_section(object: &Value) -> Value {
         "password-env": object["password_env"],
         "password-file": object["password_file"],
         "enable-cleartext-plugin": object["enable_cleartext_plugin"],
+        "accept-invoker-functions": object["accept_invoker_functions"],
         "session": object["session"],
         "security": {
             "ssl-ca-base64": pem("ssl_ca_content"),
@@ -51,6 +52,7 @@ pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
         "password_env": section.password_env,
         "password_file": section.password_file,
         "enable_cleartext_plugin": section.enable_cleartext_plugin,
+        "accept_invoker_functions": section.accept_invoker_functions,
         "security": security,
     })
 }

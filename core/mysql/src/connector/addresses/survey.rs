@@ -177,7 +177,7 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
     {
         return Ok(session);
     }
-    let mut conn = Connector::new(&server, Purpose::Check).connect_and_set_up().await?;
+    let mut conn = Connector::new(&server, Purpose::Check).without_function_check().connect_and_set_up().await?;
     let (facts, mut tidb_servers) = (facts(&mut conn).await?, None);
     if facts.is_tidb {
         let ids = typed::rows(&mut conn, "SELECT ddl_id FROM information_schema.tidb_servers_info").await;
