@@ -4,6 +4,7 @@
 //! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
 
 pub(crate) mod audit;
+pub(crate) mod encoded;
 mod member_config;
 mod meta;
 mod proxy;
@@ -151,8 +152,10 @@ macro_rules! query {
 
 /// The request is carried out by the leader or not at all. If it was forwarded and was certainly not carried out,
 /// because that leader is gone or does not lead any more, it is sent to the next leader.
+///
+/// `$name` is the method's name in the proto file, and `$method` its name in Rust.
 macro_rules! on_leader {
-    ($is_audited:literal, $self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
+    ($is_audited:literal, $self:ident, $request:ident, $rpc:expr, $name:ident, $method:ident, $handler:path) => {{
         let (metadata, extensions, request) = $request.into_parts();
         let (caller, method) = (Caller::of(&extensions), stringify!($method));
         if $is_audited {
@@ -185,12 +188,13 @@ macro_rules! on_leader {
                         audit.finish(&context, audit::outcome(method, response.get_ref())).await;
                         response
                     };
-                    let response = $self.context.tasks.spawn(method, slot.hold(work)).await;
+                    let response = $self.context.tasks.complete(method, slot.hold(work)).await;
                     return response.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
                 }
                 RequestRoute::There(leader) => {
-                    let request = marked(&$self.context, &caller, request.clone());
-                    match $self.master_at(&leader.api_addr)?.$method(request).await {
+                    let channel = $self.context.channel(&leader.api_addr)?;
+                    let request = marked(&$self.context, &caller, request.encode_to_vec());
+                    match encoded::call(channel, stringify!($name), request).await {
                         Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
                         answer => return answer,
                     }
@@ -208,7 +212,7 @@ macro_rules! on_leader {
 /// A reading request is answered by the leader, or by the next leader when it is gone, or by this master when nobody
 /// leads.
 macro_rules! read {
-    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
+    ($self:ident, $request:ident, $rpc:expr, $name:ident, $method:ident, $handler:path) => {{
         let (metadata, extensions, request) = $request.into_parts();
         $self.admit(&extensions, $rpc)?;
         check_size(&request)?;
@@ -222,8 +226,9 @@ macro_rules! read {
                         return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await));
                     }
                     RequestRoute::There(leader) => {
-                        let mut client = $self.master_at(&leader.api_addr)?;
-                        match client.$method(marked(&$self.context, &Caller::of(&extensions), request.clone())).await {
+                        let channel = $self.context.channel(&leader.api_addr)?;
+                        let request = marked(&$self.context, &Caller::of(&extensions), request.encode_to_vec());
+                        match encoded::call(channel, stringify!($name), request).await {
                             Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
                             answer => return Ok(StateLookup::Answer(answer)),
                         }

@@ -1,8 +1,8 @@
 //! Named tasks that are waited for at the end. All tasks are spawned here, so a process knows what is running.
 
-use std::future::Future;
+use std::{any::Any, future::Future, pin::Pin};
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument, error_span};
 
@@ -25,6 +25,26 @@ impl Tasks {
         F::Output: Send + 'static,
     {
         self.tracker.spawn(future.instrument(error_span!("task", component = name)))
+    }
+
+    /// Runs a future as a task and waits for its output. The task continues if the caller stops waiting.
+    ///
+    /// # Errors
+    /// The task has panicked.
+    pub fn complete<F>(&self, name: &'static str, future: F) -> impl Future<Output = Result<F::Output, JoinError>>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        // Tokio compiles its task machinery for each type of future, so all callers share one type.
+        type AnyOutput = Box<dyn Any + Send>;
+        let erased: Pin<Box<dyn Future<Output = AnyOutput> + Send>> =
+            Box::pin(async move { Box::new(future.await) as AnyOutput });
+        let task = self.spawn(name, erased);
+        async move {
+            let output = task.await?;
+            Ok(*output.downcast::<F::Output>().expect("invariant: the task returns the future's output"))
+        }
     }
 
     /// Waits until every task has ended. New tasks may not be spawned afterwards.

@@ -5,12 +5,13 @@
 use dm_access::audit::Outcome;
 use dm_proto::pb;
 use futures::{StreamExt, stream};
+use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::{
     ApiService, READ_LIMIT, StateLookup,
     audit::{self, Audit},
-    check_size, is_unreachable, marked, member_config, no_leader,
+    check_size, encoded, is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
 };
 use crate::{
@@ -47,7 +48,7 @@ macro_rules! commands {
         #[tonic::async_trait]
         impl pb::master_server::Master for ApiService {
             $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
-                $kind!(self, request, Rpc::$rpc, $method, $handler)
+                $kind!(self, request, Rpc::$rpc, $rpc, $method, $handler)
             })*
 
             $($by_hand)*
@@ -147,9 +148,9 @@ commands! {
             request: Request<pb::OperateSourceRequest>,
         ) -> Result<Response<pb::OperateSourceResponse>, Status> {
             if request.get_ref().op() == pb::SourceOp::ShowSource {
-                return read!(self, request, Rpc::ShowSource, operate_source, source::show);
+                return read!(self, request, Rpc::ShowSource, OperateSource, operate_source, source::show);
             }
-            write!(self, request, Rpc::OperateSource, operate_source, source::operate)
+            write!(self, request, Rpc::OperateSource, OperateSource, operate_source, source::operate)
         }
 
         async fn get_cfg(&self, request: Request<pb::GetCfgRequest>) -> Result<Response<pb::GetCfgResponse>, Status> {
@@ -157,7 +158,7 @@ commands! {
                 self.admit(request.extensions(), Rpc::GetCfg)?;
                 return Ok(respond(pb::GetCfgResponse::default(), member_config::get(self, request).await));
             }
-            read!(self, request, Rpc::GetCfg, get_cfg, config::get)
+            read!(self, request, Rpc::GetCfg, GetCfg, get_cfg, config::get)
         }
 
         async fn get_statement_check(
@@ -165,7 +166,7 @@ commands! {
             request: Request<pb::GetStatementCheckRequest>,
         ) -> Result<Response<pb::StatementCheckResponse>, Status> {
             let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetStatementCheck };
-            read!(self, request, rpc, get_statement_check, statements::get)
+            read!(self, request, rpc, GetStatementCheck, get_statement_check, statements::get)
         }
 
         async fn get_diagnostics(
@@ -189,7 +190,7 @@ commands! {
             if request.get_ref().name.is_empty() {
                 request.get_mut().name = self.context.name.to_string();
             }
-            write!(self, request, Rpc::OperateLeader, operate_leader, leader::operate)
+            write!(self, request, Rpc::OperateLeader, OperateLeader, operate_leader, leader::operate)
         }
 
         type BackupStream = BackupStream;

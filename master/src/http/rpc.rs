@@ -2,13 +2,9 @@
 
 use axum::Router;
 use dm_openapi::{BoxFuture, Master, RpcError};
-use prost::bytes::{Buf, BufMut};
-use tonic::{
-    Code, Extensions, Request, Status,
-    client::Grpc,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    metadata::MetadataMap,
-};
+use tonic::{Code, Extensions, Request, Status, client::Grpc, metadata::MetadataMap};
+
+use crate::grpc::encoded::{self, Verbatim};
 
 pub(super) struct LocalMaster {
     pub(super) service: Router,
@@ -24,7 +20,7 @@ impl Master for LocalMaster {
 
 impl LocalMaster {
     async fn send(&self, rpc: &str, message: Vec<u8>) -> Result<Vec<u8>, Status> {
-        let path = format!("/pb.Master/{rpc}").parse().map_err(|_| Status::unimplemented(rpc))?;
+        let path = encoded::path(rpc)?;
         let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
         // A router is always ready.
         let mut client = Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -44,41 +40,4 @@ fn to_error(status: &Status) -> RpcError {
         _ => 400,
     };
     RpcError { grpc_code: status.code().into(), http_status, message: status.message().to_owned() }
-}
-
-/// The codec for messages that are already encoded.
-struct Verbatim;
-
-impl Codec for Verbatim {
-    type Encode = Vec<u8>;
-    type Decode = Vec<u8>;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Verbatim {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for Verbatim {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining()).into()))
-    }
 }
