@@ -11,6 +11,7 @@ mod isolation;
 pub mod plan;
 pub mod relays;
 pub mod subtask;
+mod waves;
 mod workaround;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -88,8 +89,14 @@ impl SupervisorService {
         }
         // nothing begins any more from here on
         self.acted.leaving();
-        for running in self.running.values() {
-            running.mailbox.end();
+        let divided = waves::divide(self.running.keys());
+        for (wave_idx, wave) in divided.into_iter().enumerate() {
+            if wave_idx > 0 && shutdown.kill.run_until_cancelled(tokio::time::sleep(waves::PAUSE)).await.is_none() {
+                break;
+            }
+            for running in wave.iter().filter_map(|id| self.running.get(id)) {
+                running.mailbox.end();
+            }
         }
         while !self.running.is_empty() {
             tokio::select! {
