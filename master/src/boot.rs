@@ -1,8 +1,9 @@
 //! Starts a master from its configuration, and stops it.
 //!
 //! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own port, the duties
-//! (background tasks), the services. At the end a leader first transfers the leadership; then the port closes, the
-//! duties stop, and Raft closes its store. All of that happens within the limit for draining.
+//! (background tasks), the services. At the end a leader finishes its commands and transfers the leadership; then the
+//! port closes, the duties stop, the last commands are answered, and Raft closes its store. All of that happens within
+//! the limit for draining.
 //!
 //! The caller's runtime serves the ports and the workers' leases. Raft and the handlers of requests get threads of
 //! their own (ADR 91).
@@ -58,6 +59,9 @@ use crate::{
     metrics::MasterMetrics,
 };
 
+/// How long each of two waits for commands may take: for those that this leader executes, and for the answers to those
+/// that it has forwarded. dmctl repeats a command that is interrupted after that, if it is idempotent.
+const COMMANDS_LIMIT: Duration = Duration::from_secs(2);
 /// How long a transfer of the leadership at the end may take. After that the others elect a leader.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 /// How long everything else may take to end.
@@ -269,12 +273,18 @@ impl RunningMaster {
             warn!("a cutover is left to the next leader");
         }
         if hand_over {
+            if timeout(COMMANDS_LIMIT, self.context.commands.finish_executing()).await.is_err() {
+                warn!("commands are still executing, and may fail when the leadership ends");
+            }
             hand_leadership_over(&self.context).await;
         }
         self.stop_duties.cancel();
         self.server_shutdown.drain.cancel();
         if timeout(STOP_LIMIT, self.duties.finish()).await.is_err() {
             warn!("duties did not end in time");
+        }
+        if timeout(COMMANDS_LIMIT, self.context.commands.finish_answering()).await.is_err() {
+            warn!("commands were not answered in time");
         }
         if timeout(STOP_LIMIT / 3, self.server).await.is_err() {
             // long streams that nobody closes

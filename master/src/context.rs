@@ -4,6 +4,7 @@ pub mod access;
 pub(crate) mod admission;
 mod cutovers;
 pub(crate) mod destinations;
+mod in_flight;
 pub mod lanes;
 pub mod operator_pod;
 pub mod task_lock;
@@ -35,6 +36,7 @@ use self::{
     admission::Admission,
     cutovers::Cutovers,
     destinations::Destinations,
+    in_flight::InFlight,
     lanes::Lanes,
     task_lock::Latches,
 };
@@ -59,6 +61,7 @@ pub struct Shared {
     /// How long a worker may be silent if it has not asked for a time of its own.
     pub session_ttl: Millis,
     pub latches: Latches,
+    pub(crate) commands: InFlight,
     pub metrics: MasterMetrics,
     pub tasks: Tasks,
     pub lanes: Lanes,
@@ -105,6 +108,7 @@ impl Context {
                 is_encrypted: tls.is_some(),
                 session_ttl: Millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
                 latches: Latches::default(),
+                commands: InFlight::default(),
                 metrics,
                 tasks: Tasks::new(),
                 lanes,

@@ -164,6 +164,7 @@ macro_rules! on_leader {
             caller.require(&$self.context, $rpc)?;
         }
         check_size(&request)?;
+        let _unanswered = $self.context.commands.accept();
         let mut retries = ForwardRetries::new(&metadata);
         loop {
             match $self.route(&metadata).await? {
@@ -171,12 +172,19 @@ macro_rules! on_leader {
                     let admitted = leading.cancel.run_until_cancelled($self.context.admission.command($rpc.name)).await;
                     // the leadership has ended during the wait, so the request is routed again
                     let Some(slot) = admitted.transpose()? else { continue };
+                    let Some(executing) = $self.context.commands.execute() else {
+                        // This leader is shutting down, and is about to transfer its leadership.
+                        drop(slot);
+                        forward::pause(&$self.context).await;
+                        continue;
+                    };
                     // this master may have caught up with newer rules while it became the leader
                     caller.require(&$self.context, $rpc)?;
                     // a task of its own: what was begun is completed even if the client goes away
                     let context = $self.context.clone();
                     let blank = request.blank_response(&context.name);
                     let work = async move {
+                        let _executing = executing;
                         if !$is_audited {
                             return respond(blank, $handler(&context, &leading, request).await);
                         }
