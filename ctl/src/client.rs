@@ -1,6 +1,7 @@
 //! Finds a master that answers. Any master accepts any request, so the first one that answers is used.
 
 pub(crate) mod local_token;
+pub(crate) mod retry;
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -29,7 +29,11 @@ use self::operate_source::relay;
 use crate::{
     app::{self, Globals},
     args::CtlCommand,
-    client, json, out, precheck,
+    client::{
+        self,
+        retry::{Answer, Attempt, Retries},
+    },
+    json, out, precheck,
     suggestion::did_you_mean,
     view,
 };
@@ -149,10 +153,11 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
 }
 
 /// After a refusal. It goes to standard error, because the answer must stay DM's.
-async fn suggest_task(globals: &Globals, client: &mut MasterClient<TokenChannel>, typed: &str) {
+async fn suggest_task(globals: &Globals, typed: &str) {
+    let Ok(mut client) = connect(globals).await else { return };
     let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
     let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
-    let finished = finished_migrations(globals, client, &all, Some(typed)).await;
+    let finished = finished_migrations(globals, &all, Some(typed)).await;
     let hint = if finished.is_empty() { did_you_mean(typed, tasks) } else { finished };
     if let Some(line) = hint.strip_prefix('\n') {
         out::complain(&format!("{line}\n"));
@@ -160,14 +165,10 @@ async fn suggest_task(globals: &Globals, client: &mut MasterClient<TokenChannel>
 }
 
 /// Points to the cutover of `task`, or of every task, that is not among `all` tasks. Each line begins with a line break.
-async fn finished_migrations(
-    globals: &Globals,
-    client: &mut MasterClient<TokenChannel>,
-    all: &QueryStatusListResponse,
-    task: Option<&str>,
-) -> String {
+async fn finished_migrations(globals: &Globals, all: &QueryStatusListResponse, task: Option<&str>) -> String {
     let exists = |name: &str| all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name);
-    let cutovers = cutover::list(client).await.unwrap_or_default();
+    let Ok(mut client) = connect(globals).await else { return String::new() };
+    let cutovers = cutover::list(&mut client).await.unwrap_or_default();
     let tasks =
         cutovers.iter().map(|it| it.task.as_str()).filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
     tasks.map(|task| format!("\n{}", view::cutover::pointer(&globals.dmctl(), task))).collect()
@@ -190,6 +191,52 @@ async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
         );
     }
     connected
+}
+
+/// Sends `request` to any master with `send`, and repeats it while no leader has accepted it.
+async fn ask<Q: Clone, A>(
+    globals: &Globals,
+    request: Q,
+    send: impl AsyncFn(&mut MasterClient<TokenChannel>, Q) -> Attempt<A>,
+) -> Result<A> {
+    Box::pin(repeat(globals, request, send, Retries::unaccepted::<A>)).await
+}
+
+/// As [`ask`], but also repeats a request that may have taken effect.
+async fn ask_idempotent<Q: Clone, A: Answer>(
+    globals: &Globals,
+    request: Q,
+    send: impl AsyncFn(&mut MasterClient<TokenChannel>, Q) -> Attempt<A>,
+) -> Result<A> {
+    Box::pin(repeat(globals, request, send, Retries::interrupted::<A>)).await
+}
+
+/// Fails at once if no master answers at first, because a wrong address is more likely than a restart of all masters.
+async fn repeat<Q: Clone, A>(
+    globals: &Globals,
+    request: Q,
+    send: impl AsyncFn(&mut MasterClient<TokenChannel>, Q) -> Attempt<A>,
+    transient_error: fn(&Retries, &Attempt<A>) -> Option<String>,
+) -> Result<A> {
+    let mut master = connect(globals).await?;
+    let (mut retries, mut rotated) = (Retries::new(globals.rpc_timeout), globals.clone());
+    loop {
+        let attempt = send(&mut master, request.clone()).await;
+        let Some(error) = transient_error(&retries, &attempt) else { return rpc(attempt) };
+        let is_first_failure = !retries.has_failed();
+        if !retries.once_more().await {
+            return rpc(attempt);
+        }
+        if is_first_failure {
+            let reason = dm_proto::error_text::parse_or_plain(&error).message;
+            out::complain(&format!("Repeating the request: {reason}\n"));
+        }
+        // A master that is cut off from the leader still accepts connections, so the next address comes first.
+        rotated.master_addrs.rotate_left(globals.master_addrs.len().min(1));
+        if let Ok(next) = connect(&rotated).await {
+            master = next;
+        }
+    }
 }
 
 /// The useful part of a gRPC status.

@@ -84,8 +84,18 @@ impl Cluster {
     /// Proposes only under the leadership of `token`. A command that some master may not know is refused before it
     /// reaches the log.
     pub async fn propose_as(&self, token: LeaderToken, command: Command) -> Result<AppliedCommand, Error> {
+        self.propose_once(token, None, command).await
+    }
+
+    /// As [`Self::propose_as`]. The state remembers that it has carried out `client`'s request.
+    pub(crate) async fn propose_once(
+        &self,
+        token: LeaderToken,
+        client: Option<ClientSeq>,
+        command: Command,
+    ) -> Result<AppliedCommand, Error> {
         cluster_version::require_settled(self, command.since()).await?;
-        self.finish(self.node.propose_as(token, Entry::new(clock::wall(), command)).await)
+        self.finish(self.node.propose_as(token, Entry { time: clock::wall(), client, command }).await)
     }
 
     /// A request of a client, which the state carries out once even if it is repeated.

@@ -78,7 +78,7 @@ async fn a_new_worker_gets_its_share_after_the_old_one_has_drained_it() {
             op: pb::TaskOp::Delete.into(),
             name: "t".into(),
             sources: vec!["s2".into()],
-            force: false,
+            ..Default::default()
         };
         let addr = masters.addresses()[0].clone();
         let answer = masters.client(&addr).await.operate_task(stop).await.unwrap().into_inner();
@@ -193,12 +193,9 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         assert!(members.contains("w1") && !members.contains("stray"), "{members}");
 
         let mut client = masters.client(&addr).await;
-        for request in [pb::OperateTaskRequest {
-            op: pb::TaskOp::Pause.into(),
-            name: "nope".into(),
-            sources: vec![],
-            force: false,
-        }] {
+        for request in
+            [pb::OperateTaskRequest { op: pb::TaskOp::Pause.into(), name: "nope".into(), ..Default::default() }]
+        {
             let answer = client.operate_task(request).await.unwrap().into_inner();
             assert_eq!(answer.msg, "task nope has no source or not exist, please check the task name and status");
         }

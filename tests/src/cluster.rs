@@ -16,6 +16,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::{
+    http,
     process::{Process, free_port},
     wait,
 };
@@ -318,6 +319,19 @@ impl Cluster {
             Ok(()) => Ok(()),
             Err(error) => bail!("{error:#}\n{}", self.log_tails()),
         }
+    }
+
+    /// Waits until a master or a worker passes its readiness probe, as a rolling restart does before it stops the next
+    /// process.
+    ///
+    /// # Errors
+    /// The name is unknown, or the process is not ready within a minute.
+    pub async fn wait_ready(&self, name: &str) -> Result<()> {
+        let addr = self.master_addr(name).or_else(|_| self.worker_addr(name))?;
+        wait::until(&format!("{name} to be ready"), Duration::from_secs(60), || async {
+            Ok(http::get_within(Duration::from_secs(5), &addr, "/readyz").await?.is_ok().then_some(()))
+        })
+        .await
     }
 
     /// The log lines of all processes that contain `text`.

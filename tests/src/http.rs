@@ -18,6 +18,11 @@ pub struct Answer {
 }
 
 impl Answer {
+    /// Whether the status is 200.
+    pub fn is_ok(&self) -> bool {
+        self.head.split(' ').nth(1) == Some("200")
+    }
+
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let of = |line: &'_ str| line.split_once(':').is_some_and(|(found, _)| found.trim().eq_ignore_ascii_case(name));

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_proto::pb::{AccessOp, ChangeAccessRequest, ListAccessRequest, ListAuditRequest};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask, ask_idempotent};
 use crate::{
     app::Globals,
     args::access::{AccessSubcommand, AuditArgs},
@@ -27,13 +27,15 @@ pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<
             ("Removed all rules.".to_owned(), AccessOp::ClearAccess, String::new(), String::new())
         }
     };
-    let response = rpc(connect(globals).await?.change_access(ChangeAccessRequest { op: op.into(), name, role }).await)?;
+    let request = ChangeAccessRequest { op: op.into(), name, role };
+    let response = ask(globals, request, async |master, request| master.change_access(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ChangeAccessResponse", response.result)?;
     Ok(json.or_view(globals, || view::access::change(&response, &done)))
 }
 
 async fn list(globals: &Globals) -> Result<CommandOutput> {
-    let response = rpc(connect(globals).await?.list_access(ListAccessRequest {}).await)?;
+    let request = ListAccessRequest {};
+    let response = ask_idempotent(globals, request, async |master, request| master.list_access(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ListAccessResponse", response.result)?;
     Ok(json.or_view(globals, || view::access::rules(response)))
 }
@@ -41,7 +43,7 @@ async fn list(globals: &Globals) -> Result<CommandOutput> {
 pub(super) async fn audit(globals: &Globals, AuditArgs { task, search, limit }: AuditArgs) -> Result<CommandOutput> {
     let request =
         ListAuditRequest { task: task.unwrap_or_default(), search: search.unwrap_or_default(), offset: 0, limit };
-    let response = rpc(connect(globals).await?.list_audit(request).await)?;
+    let response = ask_idempotent(globals, request, async |master, request| master.list_audit(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ListAuditResponse", response.result)?;
     Ok(json.or_view(globals, || view::access::audit(response)))
 }

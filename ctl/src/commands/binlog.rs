@@ -7,7 +7,7 @@ use dm_model::{
 };
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask};
 use crate::{
     app::Globals,
     args::{BinlogArgs, BinlogSubcommand, HandleError},
@@ -41,7 +41,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         binlog_pos: args.binlog_pos,
         sqls,
     };
-    let response = rpc(connect(globals).await?.handle_error(request).await)?;
+    let response = ask(globals, request, async |master, request| master.handle_error(request).await).await?;
     let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)?;
     Ok(json.or_view(globals, || match op {

@@ -60,7 +60,7 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
     let mut client = connect(globals).await?;
     let mut response = rpc(client.get_cfg(GetCfgRequest { r#type: kind.into(), name: name.clone() }).await)?;
     if kind == CfgType::TaskType && !response.result {
-        suggest_task(globals, &mut client, &name).await;
+        suggest_task(globals, &name).await;
     }
     let mut view = outcome::document(response.result, &response.msg, &response.cfg);
     if let Some(path) = args.path.filter(|_| response.result) {

@@ -6,12 +6,13 @@ use anyhow::{Context, Result, bail, ensure};
 use console::Term;
 use dm_proto::pb::EncryptRequest;
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask};
 use crate::app::Globals;
 
 pub(super) async fn run(globals: &Globals, plaintext: Option<String>) -> Result<CommandOutput> {
     let plaintext = plaintext.map_or_else(read_password, Ok)?;
-    let response = rpc(connect(globals).await?.encrypt(EncryptRequest { plaintext }).await)?;
+    let request = EncryptRequest { plaintext };
+    let response = ask(globals, request, async |master, request| master.encrypt(request).await).await?;
     if !response.result {
         bail!(response.msg);
     }

@@ -5,7 +5,7 @@ pub(super) mod relay;
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSourceRequest, OperateSourceResponse, SourceOp};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask};
 use crate::{app::Globals, args::OperateSource, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<CommandOutput> {
@@ -61,7 +61,7 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         }
         other => bail!("invalid operate '{other}' on worker"),
     }
-    let response = rpc(connect(globals).await?.operate_source(request).await)?;
+    let response = ask(globals, request, async |master, request| master.operate_source(request).await).await?;
     let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
     Ok(json.or_view(globals, || view(&operation, &response)))
 }

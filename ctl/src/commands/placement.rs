@@ -3,11 +3,12 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::{DrainWorkerRequest, RebalanceOp, RebalanceRequest, TransferSourceRequest};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask_idempotent};
 use crate::{app::Globals, view::outcome};
 
 pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Result<CommandOutput> {
-    let response = rpc(connect(globals).await?.drain_worker(DrainWorkerRequest { name: name.clone(), cancel }).await)?;
+    let request = DrainWorkerRequest { name: name.clone(), cancel };
+    let response = ask_idempotent(globals, request, async |master, request| master.drain_worker(request).await).await?;
     let done = match response.sources.join(", ").as_str() {
         _ if cancel => format!("Worker {name} accepts sources again."),
         "" => format!("Worker {name} is drained, and gets no sources until `drain-worker {name} --cancel`."),
@@ -19,7 +20,9 @@ pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Resu
 
 pub(super) async fn transfer(globals: &Globals, source: String, worker: String) -> Result<CommandOutput> {
     let done = format!("Source {source} transferred to worker {worker}.");
-    let response = rpc(connect(globals).await?.transfer_source(TransferSourceRequest { source, worker }).await)?;
+    let request = TransferSourceRequest { source, worker };
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.transfer_source(request).await).await?;
     let json = CommandOutput::json(&response, "pb.TransferSourceResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
@@ -31,7 +34,8 @@ pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<Comm
         "now" => (RebalanceOp::RebalanceNow, "Rebalancing requested. Follow it with: dmctl list-member --why"),
         other => bail!("rebalance: `{other}` is none of on, off, now"),
     };
-    let response = rpc(connect(globals).await?.rebalance(RebalanceRequest { op: op.into() }).await)?;
+    let request = RebalanceRequest { op: op.into() };
+    let response = ask_idempotent(globals, request, async |master, request| master.rebalance(request).await).await?;
     let json = CommandOutput::json(&response, "pb.RebalanceResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }

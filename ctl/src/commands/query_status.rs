@@ -7,7 +7,7 @@ use anyhow::Result;
 use console::Term;
 use dm_proto::pb::{ExplainRequest, QueryStatusListRequest, QueryStatusListResponse};
 
-use super::{CommandOutput, connect, finished_migrations, rpc, suggest_task};
+use super::{CommandOutput, ask, ask_idempotent, finished_migrations, suggest_task};
 use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,10 +40,10 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
 
 pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<CommandOutput> {
     let task = task.map(files::task_name).transpose()?.unwrap_or_default();
-    let mut master = connect(globals).await?;
-    let response = rpc(master.explain(ExplainRequest { task: task.clone(), sources: globals.sources.clone() }).await)?;
+    let request = ExplainRequest { task: task.clone(), sources: globals.sources.clone() };
+    let response = ask(globals, request, async |master, request| master.explain(request).await).await?;
     if !response.result {
-        suggest_task(globals, &mut master, &task).await;
+        suggest_task(globals, &task).await;
     }
     let json = CommandOutput::json(&response, "pb.ExplainResponse", response.result)?;
     Ok(json.or_view(globals, || view::explain::render(&response)))
@@ -52,21 +52,22 @@ pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<Com
 async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<CommandOutput> {
     let short = name.is_empty() && globals.sources.is_empty() && !args.more;
     let request = QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
-    let mut master = connect(globals).await?;
-    let response = rpc(master.query_status(request).await)?;
+    let response = ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
     if globals.output.is_table() && !args.more {
         let mut text = view::status::render(&response);
         if !response.result {
-            let all = rpc(master.query_status(QueryStatusListRequest::default()).await)?;
-            let finished = finished_migrations(globals, &mut master, &all, Some(name)).await;
+            let request = QueryStatusListRequest::default();
+            let all =
+                ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
+            let finished = finished_migrations(globals, &all, Some(name)).await;
             text += &if finished.is_empty() { suggestions(name, &globals.sources, &all) } else { finished };
         } else if short {
-            text += &finished_migrations(globals, &mut master, &response, None).await;
+            text += &finished_migrations(globals, &response, None).await;
         }
         return Ok(CommandOutput { ok: response.result, text });
     }
     if !response.result && !name.is_empty() {
-        suggest_task(globals, &mut master, name).await;
+        suggest_task(globals, name).await;
     }
     if short
         && response.result

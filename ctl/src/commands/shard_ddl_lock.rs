@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask, ask_idempotent};
 use crate::{
     app::Globals,
     args::{LockCommand, ShardDdlLock, ShowLocks, UnlockAction, UnlockArgs},
@@ -21,7 +21,8 @@ pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<Command
 pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<CommandOutput> {
     let task = files::task_name(&args.task.unwrap_or_default())?;
     let request = ShowDdlLocksRequest { task, sources: globals.sources.clone() };
-    let response = rpc(connect(globals).await?.show_ddl_locks(request).await)?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.show_ddl_locks(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ShowDDLLocksResponse", response.result)?;
     Ok(json.or_view(globals, || view::locks::render(&response)))
 }
@@ -44,7 +45,7 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         drop_data: args.drop_data,
         dry_run: args.dry_run,
     };
-    let response = rpc(connect(globals).await?.unlock_ddl_lock(request).await)?;
+    let response = ask(globals, request, async |master, request| master.unlock_ddl_lock(request).await).await?;
     let done =
         if args.dry_run { outcome::DRY_RUN } else { "Unlock applied. Check the result with: dmctl shard-ddl-lock" };
     let json = CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)?;

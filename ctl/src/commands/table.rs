@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_proto::pb::{OperateTableRequest, TableOp};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask};
 use crate::{app::Globals, args::TableSubcommand, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<CommandOutput> {
@@ -19,7 +19,7 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         table: args.table,
         dry_run: args.dry_run,
     };
-    let response = rpc(connect(globals).await?.operate_table(request).await)?;
+    let response = ask(globals, request, async |master, request| master.operate_table(request).await).await?;
     let done =
         if args.dry_run { outcome::DRY_RUN } else { "Table command accepted. Follow it with: dmctl query-status" };
     let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;

@@ -6,7 +6,7 @@ use dm_proto::{
     validation::ShownVerdict,
 };
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, ask, ask_idempotent};
 use crate::{
     app::Globals,
     args::validation::{
@@ -41,7 +41,7 @@ async fn start(globals: &Globals, args: StartValidationArgs) -> Result<CommandOu
         start_time: args.start_time.unwrap_or_default(),
         again: args.again,
     };
-    let response = rpc(connect(globals).await?.start_validation(request).await)?;
+    let response = ask(globals, request, async |master, request| master.start_validation(request).await).await?;
     let error = if response.result { "" } else { response.msg.as_str() };
     let json = CommandOutput::json(&response, "pb.StartValidationResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::per_source(response.result, error, &response.sources, "Validation started.")))
@@ -49,7 +49,7 @@ async fn start(globals: &Globals, args: StartValidationArgs) -> Result<CommandOu
 
 async fn stop(globals: &Globals, args: TaskChoice) -> Result<CommandOutput> {
     let request = pb::StopValidationRequest { task_name: chosen_task(args)?, sources: globals.sources.clone() };
-    let response = rpc(connect(globals).await?.stop_validation(request).await)?;
+    let response = ask(globals, request, async |master, request| master.stop_validation(request).await).await?;
     let json = CommandOutput::json(&response, "pb.StopValidationResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, "Validation stopped.")))
 }
@@ -69,7 +69,7 @@ async fn update(globals: &Globals, args: UpdateValidationArgs) -> Result<Command
         binlog_gtid: args.cutover_binlog_gtid.unwrap_or_default(),
         budget: args.budget.unwrap_or_default(),
     };
-    let response = rpc(connect(globals).await?.update_validation(request).await)?;
+    let response = ask(globals, request, async |master, request| master.update_validation(request).await).await?;
     let json = CommandOutput::json(&response, "pb.UpdateValidationResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, "Validation updated.")))
 }
@@ -85,7 +85,8 @@ async fn status(globals: &Globals, args: ValidationStatusArgs) -> Result<Command
         sources: globals.sources.clone(),
         filter_status: stage.into(),
     };
-    let response = rpc(connect(globals).await?.get_validation_status(request).await)?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.get_validation_status(request).await).await?;
     let json = CommandOutput::json(&response, "pb.GetValidationStatusResponse", response.result)?;
     Ok(json.or_view(globals, || view::validation::status(&response)))
 }
@@ -101,7 +102,8 @@ async fn show_error(globals: &Globals, args: ShowErrorArgs) -> Result<CommandOut
         sources: globals.sources.clone(),
         err_state: state.into(),
     };
-    let response = rpc(connect(globals).await?.get_validation_error(request).await)?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.get_validation_error(request).await).await?;
     let json = CommandOutput::json(&response, "pb.GetValidationErrorResponse", response.result)?;
     Ok(json.or_view(globals, || view::validation::differences(&args.task, &response)))
 }
@@ -114,7 +116,8 @@ async fn operate(globals: &Globals, op: ValidationErrOp, args: DifferenceChoice,
         is_all_error: args.all,
         err_id: args.id.unwrap_or_default(),
     };
-    let response = rpc(connect(globals).await?.operate_validation_error(request).await)?;
+    let response =
+        ask(globals, request, async |master, request| master.operate_validation_error(request).await).await?;
     let json = CommandOutput::json(&response, "pb.OperateValidationErrorResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }
@@ -127,7 +130,8 @@ async fn repair(globals: &Globals, args: RepairArgs) -> Result<CommandOutput> {
         ids: args.ids,
         dry_run: args.dry_run,
     };
-    let response = rpc(connect(globals).await?.repair_validation(request.clone()).await)?;
+    let response =
+        ask(globals, request.clone(), async |master, request| master.repair_validation(request).await).await?;
     let json = CommandOutput::json(&response, "pb.RepairValidationResponse", response.result)?;
     Ok(json.or_view(globals, || view::validation::repairs(&request, &response)))
 }
@@ -135,7 +139,8 @@ async fn repair(globals: &Globals, args: RepairArgs) -> Result<CommandOutput> {
 async fn report(globals: &Globals, args: ReportArgs) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "a report covers all sources of its task; omit --source");
     let request = pb::ValidationReportRequest { task_name: files::task_name(&args.task)? };
-    let response = rpc(connect(globals).await?.validation_report(request).await)?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.validation_report(request).await).await?;
     if let Some(path) = &args.html {
         ensure!(response.result, "{}", response.msg);
         std::fs::write(path, view::report::html(&response)).with_context(|| format!("write {}", path.display()))?;

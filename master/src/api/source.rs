@@ -23,7 +23,7 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{ApiError, StateView, password, task::update_task::not_running};
+use super::{ApiError, StateView, password, task::update_task::not_running, wait};
 use crate::{
     context::{Context, admission},
     error::Error,
@@ -32,8 +32,6 @@ use crate::{
 
 /// Connecting to a source and reading its settings.
 const VERIFY_LIMIT: Duration = Duration::from_secs(30);
-/// How long the answer waits for the source to be placed on a worker.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SourceAnswer = Result<Vec<CommonWorkerResponse>, Error>;
 
@@ -147,15 +145,7 @@ async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
 /// Waits a moment until the sources have a worker. A source without one is reported as not bound.
 async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
     admission::release_slot();
-    let until = Instant::now() + PLACEMENT_TIMEOUT;
-    loop {
-        let state = leading.cluster.local();
-        let is_placed = created.iter().all(|id| state.worker_of(id).is_some());
-        if is_placed || Instant::now() >= until || state.sessions().len() == 0 {
-            break;
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
+    wait::until_placed(leading, created).await;
     if let Some(worker) = worker {
         for source in created {
             let begin = BeginMove { source: source.clone(), to: Some(worker.clone()) };
@@ -163,7 +153,7 @@ async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<Work
                 warn!(%source, error = error.text(), "source stays where it was placed");
             }
         }
-        let until = Instant::now() + PLACEMENT_TIMEOUT;
+        let until = Instant::now() + wait::PLACEMENT_TIMEOUT;
         while Instant::now() < until {
             let state = leading.cluster.local();
             if created.iter().all(|id| state.worker_of(id).is_some_and(|on| on.name == worker)) {

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, TaskOp};
 use dm_state::{
-    Command, State,
+    ClientId, ClientSeq, Command, State,
     command::{DeleteSubtasks, SetDesiredStage},
     record::{DesiredStage, Subtask},
 };
@@ -51,6 +51,10 @@ pub(crate) async fn operate(
     };
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
+    let client = client_seq(&request.request_id);
+    if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
+        return Ok(PerSource::default());
+    }
     let ids = select(&state, &task, &request.sources)?;
     match desired_stage {
         DesiredStage::Running => lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await,
@@ -60,8 +64,15 @@ pub(crate) async fn operate(
             elements.extend(unstarted.iter().map(|id| wait::element(&state, id, Ok("not started yet".to_owned()))));
             Ok(PerSource::new(elements))
         }
-        DesiredStage::Stopped => Ok(PerSource::new(stop(context, leading, &ids, Unfenced::of(&request)).await?)),
+        DesiredStage::Stopped => {
+            Ok(PerSource::new(stop(context, leading, &ids, Unfenced::of(&request), client).await?))
+        }
     }
+}
+
+/// The name under which the state remembers a request, if the client has given it an ID.
+fn client_seq(request_id: &str) -> Option<ClientSeq> {
+    (!request_id.is_empty()).then(|| ClientSeq { client: ClientId(request_id.to_owned()), seq: 1 })
 }
 
 /// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.
@@ -147,18 +158,18 @@ async fn stop(
     leading: &Arc<LeaderState>,
     ids: &[SubtaskId],
     unfenced: Unfenced,
+    client: Option<ClientSeq>,
 ) -> Result<Vec<SourceOutcome>, Error> {
     let elements = halt(context, leading, ids, unfenced).await?;
     let has_stopped =
         |id: &&SubtaskId| elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str());
     let stopped: Vec<SubtaskId> = ids.iter().filter(has_stopped).cloned().collect();
     if let Some(SubtaskId { task, .. }) = stopped.first() {
-        leading
-            .propose(Command::DeleteSubtasks(DeleteSubtasks {
-                task: task.clone(),
-                sources: stopped.iter().map(|id| id.source.clone()).collect(),
-            }))
-            .await?;
+        let sources = stopped.iter().map(|id| id.source.clone()).collect();
+        let delete = Command::DeleteSubtasks(DeleteSubtasks { task: task.clone(), sources });
+        // If some subtasks remain, a repetition of the request must not be answered with success.
+        let client = client.filter(|_| stopped.len() == ids.len());
+        leading.cluster.propose_once(leading.token, client, delete).await?;
         leading.statuses.forget(&stopped);
     }
     Ok(elements)

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{Revision, Stage, SubtaskId};
+use dm_model::{Revision, SourceId, Stage, SubtaskId};
 use dm_state::{State, record::Subtask};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{ApiError, SourceOutcome};
 use crate::{
@@ -21,6 +21,8 @@ use crate::{
 
 /// DM polls ten times, a second apart.
 pub(super) const LIMIT: Duration = Duration::from_secs(10);
+/// How long a request waits for a source to be placed on a worker.
+pub(super) const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,35 @@ pub(super) async fn until(
         if !timeout_at(until, changed).await.unwrap_or(false) {
             return outcomes;
         }
+    }
+}
+
+/// Waits until the subtasks run, and returns one element for each.
+///
+/// # Errors
+/// The leadership has ended first. The workers then report to the next leader, so their silence means nothing.
+pub(super) async fn until_running(
+    leading: &LeaderState,
+    ids: &[SubtaskId],
+    revision: Revision,
+) -> Result<Vec<SourceOutcome>, Error> {
+    let outcomes = until(leading, ids, revision, Goal::Running).await;
+    if leading.cancel.is_cancelled() && !behind(&outcomes).is_empty() {
+        return Err(Error::LeadershipLost);
+    }
+    Ok(elements(&leading.cluster.local(), outcomes))
+}
+
+/// Waits until each source has a worker, for [`PLACEMENT_TIMEOUT`] at most. Returns at once if no worker is online.
+pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
+    let until = Instant::now() + PLACEMENT_TIMEOUT;
+    loop {
+        let state = leading.cluster.local();
+        let is_placed = sources.iter().all(|id| state.worker_of(id).is_some());
+        if is_placed || Instant::now() >= until || state.sessions().len() == 0 {
+            return;
+        }
+        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -154,7 +185,7 @@ pub(super) fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<Su
 mod tests {
     use std::collections::BTreeMap;
 
-    use dm_model::{Epoch, SessionId, SourceId, TaskName};
+    use dm_model::{Epoch, SessionId, TaskName};
     use dm_state::record::{ConfigText, DesiredStage, OwnershipRecord};
 
     use super::*;

@@ -87,6 +87,11 @@ impl State {
         &self.audit
     }
 
+    /// Whether the command of this request was applied and not rejected. [`clients`] says how long that is remembered.
+    pub fn has_carried_out(&self, request: &crate::ClientSeq) -> bool {
+        self.clients.known(request).is_some_and(|reply| reply.rejection().is_none())
+    }
+
     /// The plain form, for a snapshot.
     pub fn to_parts(&self) -> Parts {
         Parts {

@@ -2,15 +2,20 @@
 
 use std::{
     net::TcpListener,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait};
+use dm_proto::pb::{self, master_client::MasterClient};
+use dm_tests::{ServerKind, cluster::Options, probe, wait};
 use nix::sys::signal::Signal;
 
 use super::{
-    fixture::{Bench, SOON, rows},
+    fixture::{Bench, SOON, has_code, rows},
     gauges::total,
     load,
 };
@@ -403,4 +408,72 @@ async fn masters_end_when_told() -> Result<()> {
         ensure!(code == Some(0), "{name} ended with {code:?}");
     }
     bench.prove("ha", "ha", "ha").await
+}
+
+/// The operator's commands alternate, so each fails unless the one before it has taken effect.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_fails_no_command() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
+    bench.make_rows("spare", 1).await?;
+    let file = bench.file("task-spare.yaml", &bench.task("spare", "all", &["ha"], "spare"))?;
+    let (dmctl, is_over) = (bench.dmctl(), Arc::new(AtomicBool::new(false)));
+    let operator = tokio::spawn({
+        let is_over = Arc::clone(&is_over);
+        async move {
+            while !is_over.load(Ordering::Relaxed) {
+                dmctl.ok(&["start-task", &file]).await?;
+                dmctl.ok(&["pause-task", "spare"]).await?;
+                dmctl.ok(&["resume-task", "spare"]).await?;
+                dmctl.ok(&["stop-task", "spare"]).await?;
+            }
+            anyhow::Ok(())
+        }
+    });
+    let workers = bench.cluster.worker_names();
+    for name in bench.cluster.master_names().into_iter().chain(workers.clone()) {
+        let code = bench.cluster.process(&name)?.terminate(END_LIMIT)?;
+        ensure!(code == Some(0), "{name} ended with {code:?}");
+        if workers.contains(&name) {
+            bench.cluster.start_worker(&name)?;
+        } else {
+            bench.cluster.start_master(&name)?;
+        }
+        bench.cluster.wait_ready(&name).await?;
+    }
+    is_over.store(true, Ordering::Relaxed);
+    operator.await?.with_context(|| bench.cluster.log_tails())?;
+    bench.add_rows("ha", 9_000_000, 5).await?;
+    bench.same_rows("ha").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
+    let options = Options { n_workers: 1, ..long_lease() };
+    let bench = &mut Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("ha").await?;
+    bench.make_rows("ha", 1).await?;
+    let leader = bench.cluster.wait_leader(SOON).await?;
+    let follower = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("find a follower")?;
+    let mut master = MasterClient::new(probe::channel(&bench.cluster.master_addr(&follower)?)?);
+    let task = bench.task("ha", "all", &["ha"], "ha");
+    let start = |id: &str| pb::StartTaskRequest { task: task.clone(), request_id: id.into(), ..Default::default() };
+    let stop = |id: &str| pb::OperateTaskRequest {
+        op: pb::TaskOp::Delete.into(),
+        name: "ha".into(),
+        request_id: id.into(),
+        ..Default::default()
+    };
+
+    let first = master.start_task(start("start")).await?.into_inner();
+    ensure!(first.result, "{first:?}");
+    bench.cluster.process(&leader)?.terminate(END_LIMIT)?;
+    let repeated = master.start_task(start("start")).await?.into_inner();
+    ensure!(repeated.result && repeated.sources.len() == 1 && repeated.sources[0].result, "{repeated:?}");
+    has_code(&master.start_task(start("another start")).await?.into_inner().msg, 46014)?;
+
+    for (id, expected) in [("stop", true), ("stop", true), ("another stop", false)] {
+        let answer = master.operate_task(stop(id)).await?.into_inner();
+        ensure!(answer.result == expected, "{id}: {answer:?}");
+    }
+    Ok(())
 }

@@ -17,7 +17,7 @@ use dm_proto::{
 
 use crate::{
     app::Globals,
-    commands::{CommandOutput, connect, rpc, task::start_task},
+    commands::{CommandOutput, ask, ask_idempotent, task::start_task},
     files, out,
 };
 
@@ -27,7 +27,8 @@ const SOURCE_EXISTS: u32 = 46007;
 const TASK_EXISTS: u32 = 46014;
 
 pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutput> {
-    let response = rpc(connect(globals).await?.list_configs(ListConfigsRequest {}).await)?;
+    let request = ListConfigsRequest {};
+    let response = ask_idempotent(globals, request, async |master, request| master.list_configs(request).await).await?;
     ensure!(response.result, "{}", response.msg);
     for (folder, configs) in [(SOURCES, response.sources), (TASKS, response.tasks)] {
         // The files contain passwords, so only their owner may read them.
@@ -49,11 +50,10 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
     ensure!(root.is_dir(), "config directory `{}` not exists", root.display());
     let sources = read_all(&root.join(SOURCES), files::read_source)?;
     let tasks = read_all(&root.join(TASKS), files::read_task)?;
-    let mut client = connect(globals).await?;
     for (path, text) in sources {
         let request =
             OperateSourceRequest { op: SourceOp::StartSource.into(), config: vec![text], ..Default::default() };
-        let response = rpc(client.operate_source(request).await)?;
+        let response = ask(globals, request, async |master, request| master.operate_source(request).await).await?;
         if !response.result && error_text::code(&response.msg) != Some(SOURCE_EXISTS) {
             bail!("fail to create sources: {path}: {}", response.msg);
         }
@@ -61,7 +61,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
     }
     for (path, task) in tasks {
         let response =
-            start_task::start(&client, &path, StartTaskRequest { task: task.clone(), ..Default::default() }).await?;
+            start_task::start(globals, &path, StartTaskRequest { task: task.clone(), ..Default::default() }).await?;
         if error_text::code(&response.msg) == Some(TASK_EXISTS) {
             out::line(&format!("{path}: exists already"));
             continue;

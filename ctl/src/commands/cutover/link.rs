@@ -15,7 +15,7 @@ use dm_proto::{
     error_text,
     pb::{
         CheckCutoverRequest, CheckCutoverResponse, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus,
-        FollowCutoverRequest, ListCutoversRequest, ListCutoversResponse, OperateCutoverRequest, StartCutoverRequest,
+        FollowCutoverRequest, ListCutoversRequest, OperateCutoverRequest, StartCutoverRequest,
         master_client::MasterClient,
     },
 };
@@ -26,6 +26,7 @@ use tonic::{Response, Status};
 use super::progress::{printable, say};
 use crate::{
     app::Globals,
+    client::retry::{Answer, LEADERSHIP_ERRORS},
     commands::{connect, rpc},
 };
 
@@ -36,8 +37,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const QUICK_LIMIT: Duration = Duration::from_secs(3);
 /// For requests that connect to the servers or carry files.
 const SLOW_LIMIT: Duration = Duration::from_secs(30);
-/// The errors of a master that has no leader, or has lost its leadership during the request.
-const LEADERSHIP_ERRORS: &[i32] = &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
 
 const OUTCOME_UNKNOWN: Code = Code::new(
     61594,
@@ -247,20 +246,3 @@ fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> 
         }
     }
 }
-
-/// A response with `result` and `msg`.
-trait Answer {
-    fn refusal(&self) -> Option<&str>;
-}
-
-macro_rules! answers {
-    ($($response:ty),*) => {$(
-        impl Answer for $response {
-            fn refusal(&self) -> Option<&str> {
-                (!self.result).then_some(&self.msg)
-            }
-        }
-    )*};
-}
-
-answers!(CheckCutoverResponse, CutoverResponse, ListCutoversResponse);

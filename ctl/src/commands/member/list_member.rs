@@ -6,7 +6,7 @@ use dm_proto::pb::ListMemberRequest;
 use crate::{
     app::Globals,
     args::ListMember,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask_idempotent},
     view,
 };
 
@@ -20,7 +20,7 @@ pub(crate) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOu
         names: args.name,
         why: args.why,
     };
-    let response = rpc(connect(globals).await?.list_member(request).await)?;
+    let response = ask_idempotent(globals, request, async |master, request| master.list_member(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ListMemberResponse", response.result)?;
     Ok(json.or_view(globals, || view::members::render(&response)))
 }

@@ -6,7 +6,7 @@ use dm_proto::pb::OfflineMemberRequest;
 use crate::{
     app::Globals,
     args::OfflineMember,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask},
     out,
     view::outcome,
 };
@@ -21,7 +21,7 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
     };
     let done = format!("Removed {kind} {} from the cluster.", args.name);
     let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
-    let response = rpc(connect(globals).await?.offline_member(request).await)?;
+    let response = ask(globals, request, async |master, request| master.offline_member(request).await).await?;
     let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
     if !answer.ok {
         if !globals.output.is_table() {

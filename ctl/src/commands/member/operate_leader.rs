@@ -8,7 +8,7 @@ use dm_proto::pb::{LeaderOp, OperateLeaderRequest};
 use crate::{
     app::Globals,
     args::OperateLeader,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask_idempotent},
     view::outcome,
 };
 
@@ -21,7 +21,8 @@ pub(crate) async fn run(globals: &Globals, command: OperateLeader) -> Result<Com
     };
     let done = name.as_ref().map_or_else(|| format!("The master {effect}."), |name| format!("Master {name} {effect}."));
     let request = OperateLeaderRequest { op: op.into(), name: name.unwrap_or_default() };
-    let response = rpc(connect(globals).await?.operate_leader(request).await)?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_leader(request).await).await?;
     let json = CommandOutput::json(&response, "pb.OperateLeaderResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

@@ -5,12 +5,13 @@ use dm_proto::pb::TransferLeaderRequest;
 
 use crate::{
     app::Globals,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask},
     view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, name: String) -> Result<CommandOutput> {
-    let response = rpc(connect(globals).await?.transfer_leader(TransferLeaderRequest { name }).await)?;
+    let request = TransferLeaderRequest { name };
+    let response = ask(globals, request, async |master, request| master.transfer_leader(request).await).await?;
     let done = format!(
         "Master {} is the leader (before: {}). Metadata writes paused for {:.0} ms.",
         response.new_leader, response.old_leader, response.write_gap_ms

@@ -58,7 +58,7 @@ pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &
         // The old target may be gone. Otherwise, the new task's takeover fences the old owner.
         let (op, name) = (TaskOp::Delete.into(), migration.name.clone());
         let response =
-            rpc(master.operate_task(OperateTaskRequest { op, name, sources: Vec::new(), force: true }).await)?;
+            rpc(master.operate_task(OperateTaskRequest { op, name, force: true, ..Default::default() }).await)?;
         accepted(response.result, &response.msg)?;
     }
     let is_ours = |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());

@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::{
     app::Globals,
     args::CheckTask,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask_idempotent},
     files, view,
 };
 
@@ -26,8 +26,11 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
         accept_replay: args.accept_replay,
         discard_load: args.discard_load,
     };
-    let mut master = connect(globals).await?;
-    let response = rpc(with_progress(master.clone(), &args.config_file, master.check_task(request)).await)?;
+    let file = args.config_file.as_str();
+    let response = ask_idempotent(globals, request, async |master, request| {
+        with_progress(master.clone(), file, master.check_task(request)).await
+    })
+    .await?;
     if globals.output.is_table() {
         return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }

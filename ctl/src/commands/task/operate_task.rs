@@ -4,36 +4,32 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use dm_model::shell_word;
-use dm_proto::pb::{
-    CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp,
-    master_client::MasterClient,
-};
-use dm_runtime::token::TokenChannel;
+use dm_proto::pb::{CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp};
+use futures::future::join_all;
 use serde::Serialize;
 
 use crate::{
     app::Globals,
     args::TaskArgs,
-    commands::{CommandOutput, connect, rpc, suggest_task},
+    client::retry,
+    commands::{CommandOutput, ask_idempotent, suggest_task},
     files,
     view::{error, outcome},
 };
 
 pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
-    let mut client = connect(globals).await?;
     match args.task {
         Some(task) => {
-            let (name, sources) = (files::task_name(&task)?, globals.sources.clone());
-            let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
-            let response = operate(&mut client, request).await?;
+            let name = files::task_name(&task)?;
+            let response = operate(globals, op, &name, force).await?;
             if response.msg.contains("not exist") {
-                suggest_task(globals, &mut client, &name).await;
+                suggest_task(globals, &name).await;
             }
             let json = CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)?;
             Ok(json.or_view(globals, || view(op, &name, &response)))
         }
         None => match globals.sources.as_slice() {
-            [source] => of_source(globals, &mut client, op, source, args.batch_size.max(1), force).await,
+            [source] => of_source(globals, op, source, args.batch_size.max(1), force).await,
             _ => bail!("can only give one source by -s/--source when no task name is specified"),
         },
     }
@@ -46,13 +42,18 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
             format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {}", shell_word(task))
         }
         TaskOp::Resume => format!("Task {task} resumed on {sources}."),
+        // The answer to a repeated request cannot name the sources, because the task is gone.
+        _ if sources.is_empty() => format!("Task {task} stopped. Its data and any checkpoint are kept."),
         _ => format!("Task {task} stopped on {sources}. Its data and any checkpoint are kept."),
     };
     outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }
 
-async fn operate(client: &mut MasterClient<TokenChannel>, request: OperateTaskRequest) -> Result<OperateTaskResponse> {
-    rpc(client.operate_task(request).await)
+/// Acts on the sources of `-s`, or on all sources of the task.
+async fn operate(globals: &Globals, op: TaskOp, task: &str, force: bool) -> Result<OperateTaskResponse> {
+    let (name, sources) = (task.to_owned(), globals.sources.clone());
+    let request = OperateTaskRequest { op: op.into(), name, sources, force, request_id: retry::request_id() };
+    ask_idempotent(globals, request, async |master, request| master.operate_task(request).await).await
 }
 
 /// All tasks of a source, in plain JSON sorted by task.
@@ -97,14 +98,13 @@ impl From<CommonWorkerResponse> for OneSource {
 
 async fn of_source(
     globals: &Globals,
-    client: &mut MasterClient<TokenChannel>,
     op: TaskOp,
     source: &str,
     batch_size: usize,
     force: bool,
 ) -> Result<CommandOutput> {
     let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
-    let status = rpc(client.query_status(request).await)?;
+    let status = ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
     if !status.result {
         let json = OfSource { result: false, msg: status.msg.clone(), tasks: Vec::new() }.answer()?;
         return Ok(json.or_view(globals, || error::failure(&status.msg)));
@@ -119,17 +119,8 @@ async fn of_source(
     let names: Vec<String> = names.into_iter().collect();
     let (mut tasks, mut views) = (Vec::new(), Vec::new());
     for batch in names.chunks(batch_size) {
-        let mut running = Vec::with_capacity(batch.len());
-        for name in batch {
-            let (mut client, name) = (client.clone(), name.clone());
-            let sources = vec![source.to_owned()];
-            running.push(tokio::spawn(async move {
-                let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
-                (name, operate(&mut client, request).await)
-            }));
-        }
-        for one in running {
-            let (task, answer) = one.await?;
+        let answers = join_all(batch.iter().map(|task| operate(globals, op, task, force))).await;
+        for (task, answer) in batch.iter().cloned().zip(answers) {
             let answer = answer?;
             views.push(view(op, &task, &answer));
             tasks.push(OneTask {

@@ -4,15 +4,15 @@ use anyhow::Result;
 use dm_config::TaskConfig;
 use dm_proto::{
     error_text,
-    pb::{StartTaskRequest, StartTaskResponse, master_client::MasterClient},
+    pb::{StartTaskRequest, StartTaskResponse},
 };
-use dm_runtime::token::TokenChannel;
 
 use super::check_task::with_progress;
 use crate::{
     app::Globals,
     args::StartTask,
-    commands::{CommandOutput, connect, rpc},
+    client::retry,
+    commands::{CommandOutput, ask_idempotent},
     files, out,
     view::outcome,
 };
@@ -32,9 +32,9 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
         accept_replay: args.accept_replay,
         discard_load: args.discard_load,
         take_over: args.take_over,
-        shown_plan: None,
+        ..Default::default()
     };
-    let response = start(&connect(globals).await?, &file, request.clone()).await?;
+    let response = start(globals, &file, request.clone()).await?;
     output(globals, &request.task, &response)
 }
 
@@ -49,21 +49,20 @@ pub(crate) fn output(globals: &Globals, task_text: &str, response: &StartTaskRes
 
 /// The plan for a takeover from DM is printed before the master may carry it out. It goes to standard error, because the answer
 /// must stay DM's.
-pub(crate) async fn start(
-    master: &MasterClient<TokenChannel>,
-    file: &str,
-    request: StartTaskRequest,
-) -> Result<StartTaskResponse> {
-    let ask = async |shown: String| {
-        let request = StartTaskRequest { shown_plan: Some(shown), ..request.clone() };
-        rpc(with_progress(master.clone(), file, master.clone().start_task(request)).await)
+pub(crate) async fn start(globals: &Globals, file: &str, request: StartTaskRequest) -> Result<StartTaskResponse> {
+    let send = async |shown: String| {
+        let request = StartTaskRequest { shown_plan: Some(shown), request_id: retry::request_id(), ..request.clone() };
+        ask_idempotent(globals, request, async |master, request| {
+            with_progress(master.clone(), file, master.start_task(request)).await
+        })
+        .await
     };
-    let response = ask(String::new()).await?;
+    let response = send(String::new()).await?;
     if error_text::code(&response.msg) != Some(PLAN_NOT_SHOWN) {
         return Ok(response);
     }
     out::complain(&format!("Taking over from DM. Nothing is written yet.\n{}", response.check_result));
-    ask(response.check_result).await
+    send(response.check_result).await
 }
 
 #[cfg(test)]

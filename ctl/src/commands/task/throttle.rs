@@ -6,7 +6,7 @@ use dm_proto::pb::ThrottleRequest;
 use crate::{
     app::Globals,
     args::throttle::ThrottleFlags,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask_idempotent},
     files, view,
 };
 
@@ -14,7 +14,7 @@ pub(crate) async fn run(globals: &Globals, task: &str, limits: &ThrottleFlags) -
     let settings: Vec<String> = limits.settings().map(|(key, value)| format!("{key}={value}")).collect();
     let (task, sources) = (files::task_name(task)?, globals.sources.clone());
     let request = ThrottleRequest { task, sources, dry_run: settings.is_empty(), settings };
-    let response = rpc(connect(globals).await?.throttle(request).await)?;
+    let response = ask_idempotent(globals, request, async |master, request| master.throttle(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ThrottleResponse", response.result)?;
     Ok(json.or_view(globals, || view::throttle::render(&response)))
 }

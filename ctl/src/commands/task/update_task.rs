@@ -6,14 +6,14 @@ use dm_proto::pb::UpdateTaskRequest;
 use crate::{
     app::Globals,
     args::UpdateTaskArgs,
-    commands::{CommandOutput, connect, rpc},
+    commands::{CommandOutput, ask},
     files,
     view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, args: UpdateTaskArgs) -> Result<CommandOutput> {
     let request = UpdateTaskRequest { task: files::read_task(&args.config_file)?, dry_run: args.dry_run };
-    let response = rpc(connect(globals).await?.update_task(request).await)?;
+    let response = ask(globals, request, async |master, request| master.update_task(request).await).await?;
     let done = match (args.dry_run, response.changes.is_empty()) {
         (true, _) => outcome::DRY_RUN,
         (false, true) => "The task is up to date.",

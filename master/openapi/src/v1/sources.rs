@@ -61,7 +61,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     }
     for task in items(&with_status(call).await?["task_name_list"]) {
         let (op, name) = (pb::TaskOp::Delete.into(), text(task).to_owned());
-        let stop = pb::OperateTaskRequest { op, name, sources: sources.clone(), force: true };
+        let stop = pb::OperateTaskRequest { op, name, sources: sources.clone(), force: true, ..Default::default() };
         on_all_sources(call.run(stop).await?.sources)?;
     }
     call.run(remove).await.map(|_| Value::Null)

@@ -76,7 +76,7 @@ pub(super) async fn start(call: &Call<'_>) -> Outcome {
 pub(super) async fn stop(call: &Call<'_>) -> Outcome {
     duration(call, "timeout_duration")?;
     let (op, name) = (pb::TaskOp::Pause.into(), call.parameter(NAME));
-    let response = call.run(pb::OperateTaskRequest { op, name, sources: call.sources(), force: false }).await?;
+    let response = call.run(pb::OperateTaskRequest { op, name, sources: call.sources(), ..Default::default() }).await?;
     on_all_sources(response.sources).map(|_| Value::Null)
 }
 

@@ -112,7 +112,8 @@ async fn operate_subtasks(
     let started = state.subtasks_of_source(source).filter(|subtask| subtask.desired_stage != DesiredStage::Stopped);
     let names: Vec<_> = started.map(|subtask| subtask.id.task.to_string()).collect();
     for name in names {
-        let request = pb::OperateTaskRequest { op: op.into(), name, sources: vec![source.to_string()], force: false };
+        let request =
+            pb::OperateTaskRequest { op: op.into(), name, sources: vec![source.to_string()], ..Default::default() };
         let done = Box::pin(task::operate(context, leading, request)).await?;
         if op == TaskOp::Pause {
             lifecycle::require_success(done.sources)?;

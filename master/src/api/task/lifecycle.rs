@@ -23,7 +23,7 @@ use super::{
     stop,
 };
 use crate::{
-    api::{ApiError, PerSource, SourceOutcome, password, wait, wait::Goal},
+    api::{ApiError, PerSource, SourceOutcome, password, wait},
     context::Context,
     error::Error,
     leader::fence::{config_of, release_name},
@@ -108,7 +108,7 @@ pub(crate) async fn delete(
     let (started, _) = split(&state, ids.clone());
     let configs = started.iter().map(|id| config_of(context, &state, id)).collect::<Result<Vec<_>, _>>()?;
     let unfenced = if request.force { Unfenced::Forget } else { Unfenced::Keep };
-    require_success(stop(context, leading, &ids, unfenced).await?)?;
+    require_success(stop(context, leading, &ids, unfenced, None).await?)?;
     if !request.keep_meta
         && let Err(error) = release_name(leading, &configs).await
     {
@@ -139,8 +139,7 @@ pub(super) async fn resume(
         done.sources.extend(new.sources);
     }
     let revision = set_stage(leading, &started, DesiredStage::Running).await?;
-    let outcomes = wait::until(leading, &started, revision, Goal::Running).await;
-    done.sources.extend(wait::elements(&leading.cluster.local(), outcomes));
+    done.sources.extend(wait::until_running(leading, &started, revision).await?);
     Ok(done)
 }
 

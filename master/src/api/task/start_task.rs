@@ -12,7 +12,7 @@ use dm_config::{
     start_time::StartTime,
     task::{ShardMode, TaskMode},
 };
-use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+use dm_model::{Epoch, Revision, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_precheck::{Checkpoints, FindingLimits, PrecheckResult};
 use dm_proto::pb;
@@ -26,7 +26,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    direction,
+    client_seq, direction,
     from_dm::{self, StartFlags},
     shared_tables, start_position, unfinished_copy,
 };
@@ -97,11 +97,25 @@ pub(super) async fn start_latched(
     request: pb::StartTaskRequest,
 ) -> Result<StartedTask, ApiError> {
     let task = parsed.task.name.clone();
-    let state = leading.read().await?;
     let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
+    // A source has no worker for a moment after its worker has left.
+    wait::until_placed(leading, &sources.iter().cloned().collect::<Vec<_>>()).await;
+    let state = leading.read().await?;
     let unknown: Vec<_> = unknown.into_iter().map(not_in_file).collect();
     if sources.is_empty() {
         return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
+    }
+    let client = client_seq(&request.request_id);
+    if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
+        // The client has lost the answer to an earlier attempt, which has created the subtasks.
+        let created: Vec<_> = state
+            .subtasks_of_task(&task)
+            .filter(|subtask| sources.contains(&subtask.id.source) && subtask.desired_stage == DesiredStage::Running)
+            .map(|subtask| subtask.id.clone())
+            .collect();
+        let mut elements = wait::until_running(leading, &created, Revision::default()).await?;
+        elements.extend(unknown);
+        return Ok(StartedTask { subtasks: PerSource::new(elements), check_result: String::new() });
     }
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
     direction::check_start(&state, &task, &parsed.text)?;
@@ -175,15 +189,14 @@ pub(super) async fn start_latched(
     } else {
         Command::ReplaceSubtasks(ReplaceSubtasks { remove, create })
     };
-    let done = leading.propose(command).await?;
+    let done = leading.cluster.propose_once(leading.token, client, command).await?;
     info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
     if start.is_some() && !parsed.task.mode.has_load() {
         // A search that fails belongs into the answer; one that only takes long is no failure.
         wait::until(leading, &new, done.revision, Goal::StartTimeFound).await;
     }
-    let outcomes = wait::until(leading, &new, done.revision, Goal::Running).await;
+    let mut elements = wait::until_running(leading, &new, done.revision).await?;
     let state = leading.cluster.local();
-    let mut elements = wait::elements(&state, outcomes);
     for source in sources.iter().filter(|source| !new.iter().any(|id| id.source == **source)) {
         let id = SubtaskId::new(task.clone(), source.clone());
         let note = format!("the subtask of {source} exists already and was left alone");
@@ -356,7 +369,7 @@ fn new_subtasks(
 
 #[cfg(test)]
 mod tests {
-    use dm_model::{ClusterId, Revision, UnixMillis, error::Coded};
+    use dm_model::{ClusterId, UnixMillis, error::Coded};
     use dm_state::{
         EntryMetadata, apply,
         command::{Bootstrap, Expect, PutSource},

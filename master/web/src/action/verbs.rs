@@ -446,6 +446,7 @@ fn task(action: &Action, op: pb::TaskOp) -> Request {
         name: action.get("task").into(),
         sources: list(action, "source"),
         force: action.has("force"),
+        ..Default::default()
     })
 }
 

@@ -1,0 +1,166 @@
+//! Decides whether a request that has failed is sent again, so that a restart of a master or a change of the leader
+//! does not reach the user.
+//!
+//! Any request may be repeated if no leader has accepted it. Only an idempotent request may be repeated if it might
+//! have taken effect. A request is idempotent if it only reads, if it sets a state, or if it has a [`request_id`].
+
+use std::{error::Error, time::Duration};
+
+use dm_proto::{error_text, pb};
+use dm_runtime::channel::was_never_sent;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Response, Status};
+
+/// How long a request is repeated after its first failure. This covers several elections; a cluster that has no leader
+/// for longer needs the operator, who should hear of it.
+const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);
+/// The errors of a master that has no leader, or has lost its leadership during the request.
+pub(crate) const LEADERSHIP_ERRORS: &[i32] = &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
+/// Another operation on the task is in progress.
+const TASK_BUSY: i32 = 46024;
+
+/// The result of sending a request once.
+pub(crate) type Attempt<A> = Result<Response<A>, Status>;
+
+/// A new ID, by which the masters recognize the repetitions of one request.
+pub(crate) fn request_id() -> String {
+    format!("dmctl-{:032x}", rand::random::<u128>())
+}
+
+/// The repetitions of one request.
+#[derive(Debug)]
+pub(crate) struct Retries {
+    begun: Instant,
+    rpc_timeout: Duration,
+    failing_since: Option<Instant>,
+}
+
+impl Retries {
+    /// No repetition begins later than `rpc_timeout` from now.
+    pub(crate) fn new(rpc_timeout: Duration) -> Self {
+        Self { begun: Instant::now(), rpc_timeout, failing_since: None }
+    }
+
+    /// Whether an attempt has failed already.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failing_since.is_some()
+    }
+
+    /// Notes a failure and waits for a moment. True if there is time for another attempt.
+    pub(crate) async fn once_more(&mut self) -> bool {
+        let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
+        sleep(PAUSE).await;
+        failing_since.elapsed() < PATIENCE && self.begun.elapsed() < self.rpc_timeout
+    }
+
+    /// The error of an attempt that no leader has accepted, and that therefore had no effect.
+    pub(crate) fn unaccepted<A>(&self, attempt: &Attempt<A>) -> Option<String> {
+        let status = attempt.as_ref().err()?;
+        (status.code() == Code::FailedPrecondition || was_never_sent(status)).then(|| status.message().to_owned())
+    }
+
+    /// The error of an attempt that has failed only because a master or its leadership has ended. The attempt may have
+    /// taken effect.
+    pub(crate) fn interrupted<A: Answer>(&self, attempt: &Attempt<A>) -> Option<String> {
+        match attempt {
+            Ok(response) => {
+                let refusal = response.get_ref().refusal()?;
+                let code = error_text::parse_or_plain(refusal).err_code;
+                // The leader finishes a request whose client has gone, so an earlier attempt may still occupy the task.
+                let is_own_operation = code == TASK_BUSY && self.has_failed();
+                (LEADERSHIP_ERRORS.contains(&code) || is_own_operation).then(|| refusal.to_owned())
+            }
+            // Only the transport's errors have a source. A master that forwards the request passes on just their code.
+            Err(status)
+                if status.source().is_some()
+                    || matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) =>
+            {
+                Some(status.message().to_owned())
+            }
+            Err(_) => self.unaccepted(attempt),
+        }
+    }
+}
+
+/// A response with `result` and `msg`.
+pub(crate) trait Answer {
+    /// The error text, if the request has failed.
+    fn refusal(&self) -> Option<&str>;
+}
+
+macro_rules! answers {
+    ($($response:ident),*) => {$(
+        impl Answer for pb::$response {
+            fn refusal(&self) -> Option<&str> {
+                (!self.result).then_some(self.msg.as_str())
+            }
+        }
+    )*};
+}
+
+answers!(
+    CheckCutoverResponse,
+    CheckTaskResponse,
+    CommonWorkerResponse,
+    CutoverResponse,
+    DrainWorkerResponse,
+    GetValidationErrorResponse,
+    GetValidationStatusResponse,
+    ListAccessResponse,
+    ListAuditResponse,
+    ListConfigsResponse,
+    ListCutoversResponse,
+    ListMemberResponse,
+    OperateLeaderResponse,
+    QueryStatusListResponse,
+    RebalanceResponse,
+    ShowDdlLocksResponse,
+    ShowRefusedRowsResponse,
+    StartTaskResponse,
+    ThrottleResponse,
+    TransferSourceResponse,
+    ValidationReportResponse
+);
+
+/// The leader fences each source by itself, so the end of its leadership may show in the element of one source.
+impl Answer for pb::OperateTaskResponse {
+    fn refusal(&self) -> Option<&str> {
+        if self.result { self.sources.iter().find_map(Answer::refusal) } else { Some(self.msg.as_str()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(code: u32) -> Attempt<pb::StartTaskResponse> {
+        let msg = format!("[code={code}:class=dm-master:scope=internal:level=low], Message: no, Workaround: none");
+        Ok(Response::new(pb::StartTaskResponse { msg, ..Default::default() }))
+    }
+
+    #[test]
+    fn only_an_idempotent_request_is_repeated_if_it_may_have_taken_effect() {
+        let retries = Retries::new(PATIENCE);
+        for (attempt, expected) in [
+            (Err(Status::failed_precondition("no leader")), (true, true)),
+            (Err(Status::unavailable("connection reset")), (false, true)),
+            (Err(Status::permission_denied("viewer")), (false, false)),
+            (refused(60116), (false, true)),
+            (refused(60111), (false, true)),
+            (refused(46014), (false, false)),
+            (Ok(Response::new(pb::StartTaskResponse { result: true, ..Default::default() })), (false, false)),
+        ] {
+            let found = (retries.unaccepted(&attempt).is_some(), retries.interrupted(&attempt).is_some());
+            assert_eq!(found, expected, "{attempt:?}");
+        }
+    }
+
+    #[test]
+    fn a_busy_task_is_awaited_only_after_an_interrupted_attempt() {
+        let first = Retries::new(PATIENCE);
+        assert_eq!(first.interrupted(&refused(46024)), None);
+        let later = Retries { failing_since: Some(Instant::now()), ..first };
+        assert!(later.interrupted(&refused(46024)).is_some());
+    }
+}
