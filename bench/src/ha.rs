@@ -12,6 +12,7 @@ pub mod deployment;
 pub mod disk;
 pub mod etcd;
 pub mod flaky;
+pub mod fleet;
 pub mod leader;
 pub mod locks;
 pub mod masters_down;
@@ -24,7 +25,7 @@ pub mod scale;
 pub mod throughput;
 pub mod worker;
 
-use std::{io::Write, time::Instant};
+use std::{io::Write, path::PathBuf, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -65,10 +66,12 @@ pub enum Part {
     Locks,
     /// A source's primary fails, and its replica is promoted.
     Promotion,
+    /// `--tasks` real tasks on four workers: their start, their idle cost, failovers and a rolling restart.
+    Fleet,
 }
 
 impl Part {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
@@ -84,10 +87,11 @@ impl Part {
         Self::Scale,
         Self::Locks,
         Self::Promotion,
+        Self::Fleet,
     ];
 
     fn needs_cluster(self) -> bool {
-        !matches!(self, Self::Etcd | Self::Scale | Self::Locks | Self::Promotion)
+        !matches!(self, Self::Etcd | Self::Scale | Self::Locks | Self::Promotion | Self::Fleet)
     }
 }
 
@@ -99,6 +103,10 @@ pub struct Options {
     pub n_samples: usize,
     /// How long all masters are down.
     pub down_seconds: u64,
+    /// The size of the fleet.
+    pub n_tasks: usize,
+    /// A folder that receives the logs of the fleet's masters and workers.
+    pub keep_logs: Option<PathBuf>,
 }
 
 /// Programs that only these measurements need, with their packages.
@@ -151,6 +159,10 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     if options.parts.contains(&Part::Promotion) {
         promotion::run(options.n_samples, &disk, &mut table).await?;
     }
+    if options.parts.contains(&Part::Fleet) {
+        let folder = folder.path().join("fleet");
+        Box::pin(fleet::run(&folder, options.n_tasks, options.keep_logs.as_deref(), &mut table, out)).await?;
+    }
     writeln!(out, "\n{table}")?;
     writeln!(out, "machine afterwards\n{}", Machine::measure()?)?;
     writeln!(out, "took {:.0} s", begun.elapsed().as_secs_f64())?;
@@ -179,6 +191,6 @@ async fn one(
         Part::Rolling => rolling::run(env, table, out).await,
         Part::ColdStart => cold_start::run(env, table, out).await,
         Part::Throughput => throughput::run(env, disk, table, out).await,
-        Part::Etcd | Part::Scale | Part::Locks | Part::Promotion => Ok(()),
+        Part::Etcd | Part::Scale | Part::Locks | Part::Promotion | Part::Fleet => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! `dm-bench-ha`: how long replication is interrupted when a master or a worker is lost, compared with etcd. See
 //! `dm_bench::ha`.
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 use dm_bench::ha::{self, Options, Part, netns};
@@ -20,6 +20,12 @@ struct Flags {
     /// how long all masters are down
     #[arg(long, default_value_t = 60)]
     down_seconds: u64,
+    /// how many tasks the fleet has
+    #[arg(long, default_value_t = 1000)]
+    tasks: usize,
+    /// copy the logs of the fleet's masters and workers into this folder
+    #[arg(long, value_name = "FOLDER")]
+    keep_logs: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -28,6 +34,8 @@ fn main() -> ExitCode {
         parts: if flags.only.is_empty() { Part::ALL.to_vec() } else { flags.only },
         n_samples: flags.samples,
         down_seconds: flags.down_seconds,
+        n_tasks: flags.tasks,
+        keep_logs: flags.keep_logs,
     };
     let ended = ha::prepare().and_then(|()| netns::enter()).and_then(|()| {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

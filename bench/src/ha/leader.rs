@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use dm_tests::wait;
+use dm_tests::{cluster::Cluster, wait};
 use nix::sys::signal::Signal;
 
 use super::{
@@ -85,11 +85,11 @@ pub async fn run(
         let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
         let begun = Instant::now();
         match fault {
-            Fault::Transfer => transfer(env, &leader).await?,
+            Fault::Transfer => transfer(&env.cluster, &leader).await?,
             Fault::Kill => env.cluster.process(&leader)?.kill()?,
             Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGSTOP)?,
         }
-        wait_another(env, &leader).await?;
+        wait_another(&env.cluster, &leader).await?;
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let gap = prober.longest_gap(begun);
         let disk_p99 = disk.p99(begun);
@@ -119,15 +119,15 @@ pub async fn run(
 }
 
 /// Waits for a second in which writes are acknowledged, so that faults do not overlap.
-async fn settle(prober: &Prober) -> Result<()> {
+pub(super) async fn settle(prober: &Prober) -> Result<()> {
     prober.wait_acks(150, RECOVERY_LIMIT).await
 }
 
 /// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as an operator would
 /// do.
-async fn transfer(env: &Deployment, leader: &str) -> Result<()> {
-    let others: Vec<String> = env.cluster.master_names().into_iter().filter(|name| name != leader).collect();
-    let dmctl = env.cluster.dmctl();
+pub(super) async fn transfer(cluster: &Cluster, leader: &str) -> Result<()> {
+    let others: Vec<String> = cluster.master_names().into_iter().filter(|name| name != leader).collect();
+    let dmctl = cluster.dmctl();
     let mut last = None;
     for next in others.iter().cycle().take(8) {
         match dmctl.ok(&["transfer-leader", next]).await {
@@ -139,17 +139,16 @@ async fn transfer(env: &Deployment, leader: &str) -> Result<()> {
     bail!("no master takes the leadership over: {last:?}")
 }
 
-async fn wait_another(env: &Deployment, than: &str) -> Result<()> {
+pub(super) async fn wait_another(cluster: &Cluster, than: &str) -> Result<()> {
     // the frozen master would delay this command
-    let others: Vec<String> = env
-        .cluster
+    let others: Vec<String> = cluster
         .master_names()
         .into_iter()
         .filter(|name| name != than)
-        .map(|name| env.cluster.master_addr(&name))
+        .map(|name| cluster.master_addr(&name))
         .collect::<Result<_>>()?;
     let first = others.first().context("find another master")?;
-    let dmctl = env.cluster.dmctl().at(others.join(","));
+    let dmctl = cluster.dmctl().at(others.join(","));
     wait::until_every(wait::PAUSE, "another leader", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["list-member", "--leader"]).await.with_context(|| format!("ask {first}"))?;
         let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();

@@ -124,6 +124,15 @@ impl Samples {
         self.is_enough() && !self.keeps(self.gate)
     }
 
+    /// The figure with its verdict, for a run that prints each result as soon as it has it.
+    pub fn line(&self) -> String {
+        let unit = self.transaction;
+        let [p50, max] = [0.5, 1.0].map(|q| format!("{:.*}{unit}", decimals(unit), self.quantile(q)));
+        let value = if self.healthy.len() > 1 { format!("p50 {p50}, max {max}") } else { max };
+        let gate = if self.gate.is_none() { String::new() } else { format!(" ({})", self.gate.text(unit)) };
+        format!("{}: {value}: {}{gate}", self.what, self.verdict())
+    }
+
     fn verdict(&self) -> String {
         if self.gate.is_none() && self.goal.is_none() {
             return "reported".to_owned();
