@@ -44,10 +44,15 @@ impl Threads {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        let Some(runtime) = self.runtime.take() else { return };
+        let stop = || {
+            if let Some(runtime) = self.runtime.take() {
+                runtime.shutdown_timeout(STOP_LIMIT);
+            }
+        };
         // Tokio refuses to wait on a thread that belongs to another runtime.
-        if let Ok(stopping) = thread::Builder::new().spawn(move || runtime.shutdown_timeout(STOP_LIMIT)) {
-            let _panic_is_logged = stopping.join();
+        let has_waited = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, stop).is_ok());
+        if !has_waited && let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
         }
     }
 }
