@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const LEADERSHIP_ERRORS: &[i32] = &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
 /// Another operation on the task is in progress.
 const TASK_BUSY: i32 = 46024;
+/// The master's queue had no room for the request.
+const OVERLOADED: i32 = 60327;
 
 /// The result of sending a request once.
 pub(crate) type Attempt<A> = Result<Response<A>, Status>;
@@ -57,7 +59,9 @@ impl Retries {
     /// The error of an attempt that no leader has accepted, and that therefore had no effect.
     pub(crate) fn unaccepted<A>(&self, attempt: &Attempt<A>) -> Option<String> {
         let status = attempt.as_ref().err()?;
-        (status.code() == Code::FailedPrecondition || was_never_sent(status)).then(|| status.message().to_owned())
+        let is_overloaded = error_text::parse_or_plain(status.message()).err_code == OVERLOADED;
+        (status.code() == Code::FailedPrecondition || is_overloaded || was_never_sent(status))
+            .then(|| status.message().to_owned())
     }
 
     /// The error of an attempt that has failed only because a master or its leadership has ended. The attempt may have
@@ -144,6 +148,8 @@ mod tests {
         let retries = Retries::new(PATIENCE);
         for (attempt, expected) in [
             (Err(Status::failed_precondition("no leader")), (true, true)),
+            (Err(Status::resource_exhausted(refused(60327).unwrap().into_inner().msg)), (true, true)),
+            (Err(Status::resource_exhausted("too many resets")), (false, false)),
             (Err(Status::unavailable("connection reset")), (false, true)),
             (Err(Status::permission_denied("viewer")), (false, false)),
             (refused(60116), (false, true)),
