@@ -27,6 +27,7 @@ use dm_model::shell_word;
 use dm_mysql::ServerFacts;
 
 pub use self::{
+    accounts::application_hashes,
     definitions::check_object,
     fingerprint::Fingerprint,
     program::{create, remove},

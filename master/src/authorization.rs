@@ -8,7 +8,8 @@ pub mod login;
 pub(crate) mod members;
 
 pub use dm_access::Role;
-use dm_access::{Identity, Policy, forwarded::Client};
+use dm_access::{Grant, Identity, Policy, forwarded::Client};
+use dm_cutover_rules::rollback_plan::reverse_name;
 use tonic::{Extensions, Request};
 
 use crate::{context::Context, error::Error};
@@ -29,13 +30,16 @@ pub struct Caller {
     pub(crate) client: Client,
     name: Option<String>,
     role: Option<Role>,
+    /// The rule when the request arrived.
+    grant: Option<Grant>,
     has_session: bool,
 }
 
 impl Caller {
     fn new(policy: &Policy<'_>, client: Client) -> Self {
         let name = policy.name(&client.identity).map(str::to_owned);
-        Self { name, role: policy.role(&client.identity), client, has_session: false }
+        let grant = policy.grant(&client.identity).cloned();
+        Self { name, role: policy.role(&client.identity), grant, client, has_session: false }
     }
 
     /// The caller that the guard has identified.
@@ -67,6 +71,17 @@ impl Caller {
     /// The caller lacks the role of `rpc`.
     pub fn require(&self, context: &Context, rpc: Rpc) -> Result<(), Error> {
         let decision = context.access.policy(&context.cluster.local()).require(&self.client.identity, rpc.role);
+        Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
+    }
+
+    /// Checks the current rules for a proxy's stream, at its start and whenever they may have changed.
+    ///
+    /// # Errors
+    /// The caller may not, or no longer, be a proxy of `task`.
+    pub(crate) fn require_proxy(&self, context: &Context, task: &str) -> Result<(), Error> {
+        let (state, opposite) = (context.cluster.local(), reverse_name(task));
+        let decision =
+            context.access.policy(&state).require_proxy(&self.client.identity, self.grant.as_ref(), [task, &opposite]);
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
     }
 

@@ -10,8 +10,6 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_config::{
-    SecretKey,
-    db::AllowedPasswords,
     logging::RawLog,
     server_tls::{RawTls, TlsPaths},
 };
@@ -25,7 +23,8 @@ use dm_runtime::{
     metrics::Metrics,
     probes, serve, telemetry,
     tls::{PemFiles, Tls},
-    token, version,
+    token::{self, Bearer},
+    version,
 };
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
@@ -33,7 +32,7 @@ use tokio::{
     net::{TcpListener, TcpSocket},
     sync::{mpsc, watch},
 };
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::{
     accounts::Accounts,
@@ -50,6 +49,8 @@ use crate::{
 const BACKLOG: u32 = 65_535;
 /// Directives and questions that wait for the gatekeeper.
 const INBOX: usize = 64;
+/// Holds the token, unless `--token-file` is given.
+const TOKEN_ENV: &str = "DM_PROXY_TOKEN";
 
 /// Runs a proxy until it is drained.
 ///
@@ -57,9 +58,6 @@ const INBOX: usize = 64;
 /// A flag is wrong, a port is taken, or the leader refuses the proxy at its start.
 pub fn start(flags: &Flags) -> Result<()> {
     start_logging(flags).context("start logging")?;
-    token::from_env(token::CLUSTER_TOKEN_ENV)?;
-    let allowed = AllowedPasswords::parse(flags.allowed_password_env.clone(), flags.allowed_password_paths.clone())?;
-    dm_mysql::password::allow(&allowed);
     // A session needs three file descriptors, and the usual soft limit is 1,024.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files).context("raise the limit of open files")?;
@@ -73,10 +71,9 @@ pub fn start(flags: &Flags) -> Result<()> {
 async fn run(flags: &Flags) -> Result<()> {
     let (shutdown, tasks, view) = (Shutdown::on_signals()?, Tasks::new(), watch::Sender::<View>::default());
     let authenticator = Authenticator::new(client_tls(flags)?)?;
-    let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone(), flags.listen.ip());
+    let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
-    let read_key = |path: &String| anyhow::Ok(SecretKey::parse(&std::fs::read_to_string(path)?)?);
-    let key = flags.secret_key_path.as_ref().map(read_key).transpose().context("read --secret-key-path")?;
+    let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
     let recording = Recording::start().context("start a thread")?;
     let listener = listen(flags.listen).with_context(|| format!("cannot listen on {}", flags.listen))?;
     let (addr, registry, seen) = (listener.local_addr()?, Metrics::new(), view.subscribe());
@@ -88,17 +85,23 @@ async fn run(flags: &Flags) -> Result<()> {
 
     let hello = hello(flags, addr);
     info!(name = hello.name, task = hello.task, %addr, version = version::VERSION, "dm-proxy starts");
-    let mut leader = Leader::new(hello, flags, cluster_tls(flags)?, key);
+    let is_exposed = !addr.ip().is_loopback();
+    if is_exposed {
+        warn!(
+            %addr,
+            "any host that reaches this port can try the accounts that are restricted to this host; protect the port \
+             with a firewall. The dry run of a cutover names these accounts"
+        );
+    }
+    let mut leader = Leader::new(hello, flags, cluster_tls(flags)?, bearer);
     let Some(welcome) = shutdown.drain.run_until_cancelled(leader.attach()).await.transpose()? else { return Ok(()) };
     let served = async {
-        let servers = Servers::decode(&welcome, leader.key())?;
+        let servers = Servers::decode(welcome)?;
         let [source, target] = servers.for_sessions(flags)?;
         let recorder = (!flags.no_workload).then(|| recording.recorders());
         let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
-        let (servers, (orders, inbox)) = (watch::Sender::new(servers), mpsc::channel(INBOX));
-        let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.subscribe() });
-        let (starting, first) = (Arc::clone(&respondent), servers.borrow().clone());
-        tasks.spawn("accounts", async move { starting.accounts.read_servers(&first).await });
+        let (orders, inbox) = mpsc::channel(INBOX);
+        let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.clone(), is_exposed });
         tokio::select! {
             biased;
             () = shutdown.kill.cancelled() => {}

@@ -47,18 +47,9 @@ pub struct Flags {
     /// the format of the log, text or json
     #[arg(long)]
     pub(crate) log_format: Option<String>,
-    /// file with a token of the worker role, instead of DM_CLUSTER_TOKEN; read again for each connection to a master
+    /// file with a token of the proxy role, instead of DM_PROXY_TOKEN; read again for each connection to a master
     #[arg(long)]
     pub(crate) token_file: Option<String>,
-    /// path of the file with the masters' key of encrypted passwords; over TLS they send it
-    #[arg(long)]
-    pub(crate) secret_key_path: Option<String>,
-    /// environment variables that `password-env` may name, comma separated; a final `*` matches any suffix
-    #[arg(long, value_delimiter = ',')]
-    pub(crate) allowed_password_env: Option<Vec<String>>,
-    /// directories and files that `password-file` of a source or task may name, comma separated
-    #[arg(long, value_delimiter = ',')]
-    pub(crate) allowed_password_paths: Option<Vec<String>>,
     /// path of file that contains the CAs of the masters' certificates
     #[arg(long)]
     pub(crate) ssl_ca: Option<String>,

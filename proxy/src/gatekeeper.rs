@@ -141,7 +141,7 @@ impl Gatekeeper {
         if status.is_contradicted {
             error!("the masters were restored from a backup; restart this proxy only if no cutover is missing from it");
         } else if status.phase == Phase::Forwarding {
-            info!(side = side.as_str(), server = self.respondent.servers.borrow().address(side), sessions, "{state}");
+            info!(side = side.as_str(), server = self.respondent.servers.address(side), sessions, "{state}");
         } else if status.phase != old.phase {
             info!(sessions, "{state}");
         }

@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use dm_config::SecretKey;
 use dm_model::Pauses;
 use dm_proto::proxy::{
     Goodbye, Hello, LeaderMessage, ProxyMessage, Welcome, leader_message::Body as Down, proxies_client::ProxiesClient,
@@ -48,7 +47,8 @@ pub(crate) struct Leader {
     masters: Vec<String>,
     dialer: Dialer,
     token_file: Option<String>,
-    key: Option<SecretKey>,
+    /// Sent if there is no `token_file`.
+    bearer: Bearer,
     stream: Option<Stream>,
     /// The failures that were logged since the last welcome.
     logged: BTreeSet<String>,
@@ -60,7 +60,7 @@ struct Stream {
 }
 
 impl Leader {
-    pub(crate) fn new(hello: Hello, flags: &Flags, tls: Option<Tls>, key: Option<SecretKey>) -> Self {
+    pub(crate) fn new(hello: Hello, flags: &Flags, tls: Option<Tls>, bearer: Bearer) -> Self {
         let dialer = Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
         let (masters, token_file) = (flags.master_addr.clone(), flags.token_file.clone());
         Self {
@@ -69,14 +69,10 @@ impl Leader {
             masters,
             dialer,
             token_file,
-            key,
+            bearer,
             stream: None,
             logged: BTreeSet::new(),
         }
-    }
-
-    pub(crate) fn key(&self) -> Option<&SecretKey> {
-        self.key.as_ref()
     }
 
     /// Tries the masters until the leader welcomes this proxy.
@@ -118,10 +114,10 @@ impl Leader {
         }
     }
 
-    /// Passes on what every leader sends, and reports each change of `view`. Updates DM's accounts in `servers`.
+    /// Passes on what every leader sends, and reports each change of `view`. Obeys no leader that has other `servers`.
     pub(crate) async fn follow(
         &mut self,
-        servers: &watch::Sender<Servers>,
+        servers: &Servers,
         orders: &mpsc::Sender<Input>,
         view: &watch::Sender<View>,
     ) -> Infallible {
@@ -134,12 +130,12 @@ impl Leader {
                 self.stream = None;
             }
             let welcomed = self.attach().await.and_then(|welcome| {
-                let new = Servers::decode(&welcome, self.key())?;
+                let new = Servers::decode(welcome)?;
                 for side in [Side::Source, Side::Target] {
-                    let (old, new) = (servers.borrow().address(side), new.address(side));
+                    let (old, new) = (servers.address(side), new.address(side));
                     ensure!(old == new, "the task's {} is {new} instead of {old}", side.as_str());
                 }
-                Ok(servers.send_replace(new))
+                Ok(())
             });
             if let Err(error) = welcomed {
                 error!(error = format!("{error:#}"), "this proxy obeys the leader only after a restart");
@@ -169,14 +165,14 @@ impl Leader {
     }
 
     async fn open(&self, addr: &str) -> Result<(Down, Stream)> {
-        // `dmctl migrate` has a new token for each run. While it has no file, its port may be somebody else's.
+        // `dmctl migrate` removes the file while it does not run, because its port may then be somebody else's.
         let bearer = match &self.token_file {
             Some(path) => {
                 let text =
                     tokio::fs::read_to_string(path).await.with_context(|| format!("read --token-file {path}"))?;
                 Bearer::new(&token::parse(path, text.trim())?)
             }
-            None => Bearer::of_cluster(),
+            None => self.bearer.clone(),
         };
         let mut client = ProxiesClient::with_interceptor(self.dialer.connect(addr).await?, bearer)
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -190,9 +186,6 @@ impl Leader {
 
     fn on_welcome(&mut self, addr: String, welcome: &Welcome, stream: Stream) {
         info!(leader = addr, "attached");
-        if welcome.secret_key_kept && self.key.is_none() && self.hello.cluster_id.is_empty() {
-            info!("the masters send their key only over TLS; encrypted passwords need --secret-key-path");
-        }
         let others: BTreeSet<_> =
             welcome.master_addrs.iter().chain(&self.configured).filter(|it| **it != addr).collect();
         self.masters = others.into_iter().cloned().chain([addr]).collect();

@@ -10,7 +10,6 @@ use dm_proxy::Flags;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    dm_mysql::packet_buffers::limit();
     dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dm_runtime::shutdown::exit_with_parent();
     let ended = match Flags::try_parse() {

@@ -1,11 +1,10 @@
-//! Answers the leader's questions: which sessions could move, and which statements they send.
+//! Answers the leader's questions: which logins need a hash, which sessions could move, and which statements they send.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use dm_proto::proxy::{Census, ClientSession, Survey, UsedTable, answer, question};
 use dm_proxy_sessions::{Handle, Report};
-use tokio::sync::watch;
 
 use crate::{accounts::Accounts, recording::Recording, servers::Servers};
 
@@ -13,33 +12,36 @@ pub(crate) struct Respondent {
     pub(crate) sessions: Handle,
     pub(crate) accounts: Accounts,
     pub(crate) recording: Recording,
-    pub(crate) servers: watch::Receiver<Servers>,
+    pub(crate) servers: Servers,
+    /// Clients on other hosts can connect. For the others, the proxy does not change the host that a server sees.
+    pub(crate) is_exposed: bool,
 }
 
 impl Respondent {
     pub(crate) async fn answer(&self, question: Option<question::Body>) -> answer::Body {
         let answer = async {
             anyhow::Ok(match question.context("it is older than the leader")? {
-                question::Body::Survey(survey) => answer::Body::Census(self.survey(&survey).await?),
+                question::Body::Logins(_) => answer::Body::Logins(self.accounts.unknown_logins()),
+                question::Body::Survey(survey) => answer::Body::Census(self.survey(survey).await?),
                 question::Body::Workload(_) => answer::Body::Workload(self.recording.export().await?.into()),
             })
         };
         answer.await.unwrap_or_else(|error| answer::Body::Error(format!("{error:#}")))
     }
 
-    async fn survey(&self, survey: &Survey) -> Result<Census> {
+    async fn survey(&self, survey: Survey) -> Result<Census> {
         let policy = serde_json::from_slice(&survey.policy).context("read the cutover's flags")?;
         let programs = serde_json::from_slice(&survey.programs).context("read the list of stored programs")?;
-        let servers = self.servers.borrow().clone();
         self.accounts.read_passwords().await?;
-        self.accounts.read_servers(&servers).await;
+        self.accounts.add_hashes(survey.hashes);
+        let exposed_ips = if self.is_exposed { self.servers.local_ips().await } else { Vec::new() };
         let mut reports = self.sessions.survey(policy, programs).await;
         // Thousands of pooled sessions that name the same thousand tables would not fit into a message.
         let mut named = BTreeSet::new();
         for Report { user, tables, .. } in &mut reports {
             tables.retain(|table| named.insert((user.clone(), table.clone())));
         }
-        Ok(Census { sessions: reports.into_iter().map(client_session).collect() })
+        Ok(Census { sessions: reports.into_iter().map(client_session).collect(), exposed_ips })
     }
 }
 

@@ -8,6 +8,8 @@ mod certificates;
 mod fixture;
 #[path = "access/migrate.rs"]
 mod migrate;
+#[path = "access/proxies.rs"]
+mod proxies;
 #[path = "migrate/fixture.rs"]
 #[allow(dead_code, reason = "shared with the tests of migrate")]
 mod shop;

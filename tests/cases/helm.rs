@@ -29,10 +29,14 @@ fn a_password_secret_can_be_combined_with_other_password_directories() -> Result
 fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
     let (shell, render) = (Shell::new()?, "helm template \"$CHART\" -f \"$CASE/values.yaml\"");
     assert!(!shell.run(render)?.contains("dm-proxy"));
-    let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b";
+    let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b,proxy.tokenSecret=c,\
+                  tls.proxySecret=dm-proxy-tls,clusterTokenSecret=dm-members";
     let rendered = shell.run(&format!("{render} --set {values} --show-only templates/proxy.yaml"))?;
     let help = shell.run(&format!("'{}' --help", binary("dm-proxy")?.display()))?;
-    assert!(rendered.contains("- --task=shop\n") && rendered.contains("dm-worker-tls"), "{rendered}");
+    assert!(rendered.contains("- --task=shop\n") && rendered.contains("dm-proxy-tls"), "{rendered}");
+    for secret in ["dm-worker-tls", "dm-members", "dm-passwords", "dm-admin"] {
+        assert!(!rendered.contains(secret), "a proxy gets {secret}:\n{rendered}");
+    }
     for (flag, _) in rendered.lines().filter_map(|line| line.trim().strip_prefix("- --")?.split_once('=')) {
         assert!(help.contains(&format!("--{flag} <")), "{flag}");
     }
@@ -49,6 +53,8 @@ fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
         ("image.repository=", "set image.repository"),
         ("master.replicas=2", "at least 3"),
         ("tls.masterSecret=a", "set both"),
+        ("proxy.task=shop,tls.masterSecret=a,tls.workerSecret=b", "set tls.proxySecret"),
+        ("proxy.task=shop,adminTokenSecret=a", "set proxy.tokenSecret"),
         ("master.antiAffinity=soft", "required or preferred"),
     ] {
         shell.fails(&format!("helm template \"$CHART\" --set image.repository=dm --set {value}"), message)?;

@@ -11,8 +11,8 @@ use crate::role::Role;
 
 /// The capacity of the log.
 pub const MAX_RECORDS: usize = 10_000;
-/// Denied requests have their own quota, so that a viewer cannot flush the log.
-pub const MAX_DENIED: usize = 1_000;
+/// [Unprivileged](Record::is_unprivileged) records have their own quota, so that a viewer or a proxy cannot flush the log.
+pub const MAX_UNPRIVILEGED: usize = 1_000;
 
 /// How a request reached a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -80,6 +80,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether a caller who may change nothing can cause it: a denial, or the attachment of a proxy.
+    pub fn is_unprivileged(&self) -> bool {
+        self.outcome == Outcome::Denied || self.role == Some(Role::Proxy)
+    }
+
     /// Truncates long texts, and replaces control characters, which could forge lines in a log or a terminal.
     pub fn bounded(mut self) -> Self {
         for (text, max_bytes) in
@@ -113,10 +118,9 @@ impl Log {
             }
             return;
         }
-        let is_denied = |record: &Arc<Record>| record.outcome == Outcome::Denied;
-        if record.outcome == Outcome::Denied
-            && self.0.iter().filter(|it| is_denied(it)).count() >= MAX_DENIED
-            && let Some(oldest) = self.0.iter().position(is_denied)
+        if record.is_unprivileged()
+            && self.0.iter().filter(|known| known.is_unprivileged()).count() >= MAX_UNPRIVILEGED
+            && let Some(oldest) = self.0.iter().position(|known| known.is_unprivileged())
         {
             self.0.remove(oldest);
         }

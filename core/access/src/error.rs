@@ -1,6 +1,9 @@
 //! Why a request, or a change of the rules, is refused.
 
-use dm_model::error::{Class, Code, Coded, Level, Scope};
+use dm_model::{
+    TaskName,
+    error::{Class, Code, Coded, Level, Scope},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::role::Role;
@@ -22,6 +25,10 @@ pub enum Denial {
     UnknownHost { host: String },
     #[error("the leader cannot verify the dm-master that forwarded the request")]
     Forwarder,
+    #[error("this dm-proxy has no token or certificate with the proxy role")]
+    NotProxy,
+    #[error("this token or certificate can only attach a dm-proxy to task {task}")]
+    OnlyProxy { task: TaskName },
 }
 
 /// A change of the rules that was not made.
@@ -70,6 +77,14 @@ impl Coded for Denial {
                 "Send the request to the leader. Give all masters the same DM_CLUSTER_TOKEN and DM_ADMIN_TOKEN, and their \
                  certificates the master role.",
             ),
+            Self::NotProxy => code(
+                61038,
+                "Run `dmctl access create-token NAME --role proxy --task TASK`, and pass the token to dm-proxy in \
+                 --token-file or DM_PROXY_TOKEN.",
+            ),
+            Self::OnlyProxy { .. } => {
+                code(61039, "Use another token or certificate. The proxies of each task need their own.")
+            }
         }
     }
 }

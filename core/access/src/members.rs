@@ -24,21 +24,35 @@ pub struct Plan {
     pub notes: Vec<String>,
 }
 
-/// Adds the members' certificates to the first rule. `members` lists masters first.
+/// Adds the members' certificates to the first admin's rule. `members` lists masters first.
 ///
 /// # Errors
-/// The change is invalid, or a master could lose its role. A worker's role can always be revoked.
+/// The change is invalid, a master could lose its role, or a member would become a proxy. A worker's role can always be revoked.
 pub fn plan(rules: &Rules, change: Change, members: &[Member]) -> Result<Plan, RuleError> {
     let mut plan = Plan { changes: vec![change], notes: Vec::new() };
     let after = rules.changed(&plan.changes, Digest::default())?;
-    for member in members.iter().filter(|_| !after.is_empty()) {
-        if rules.is_empty() {
+    if matches!(plan.changes[..], [Change::GrantProxy { token: None, .. }]) {
+        members.iter().try_for_each(|member| refuse_as_proxy(&after, member))?;
+    }
+    for member in members.iter().filter(|_| after.has_admin()) {
+        if !rules.has_admin() {
             enrol(&mut plan, member)?;
         } else if member.role == Role::Master {
             keep_master(rules, &after, member)?;
         }
     }
     Ok(plan)
+}
+
+/// The proxy role restricts a certificate even in a cluster that requires none.
+fn refuse_as_proxy(after: &Rules, member: &Member) -> Result<(), RuleError> {
+    if member.role == Role::Master && member.certificate.is_empty() && !after.has_admin() {
+        return Err(RuleError::MemberUnreachable { member: member.name.clone() });
+    }
+    match after.of_certificate(&member.certificate) {
+        Some((name, Role::Proxy)) => Err(RuleError::LocksOut { member: member.name.clone(), name: name.to_owned() }),
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn enrol(plan: &mut Plan, member: &Member) -> Result<(), RuleError> {

@@ -1,8 +1,14 @@
 //! Decides about one request, from the replicated rules and the settings of one master.
 
+use dm_model::TaskName;
 use serde::{Deserialize, Serialize};
 
-use crate::{digest::Digest, error::Denial, role::Role, rules::Rules};
+use crate::{
+    digest::Digest,
+    error::Denial,
+    role::Role,
+    rules::{Grant, Rules},
+};
 
 /// What a caller has proved. Its role is looked up again for each decision.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,12 +41,12 @@ pub struct Policy<'a> {
 impl Policy<'_> {
     /// Whether every client is an admin, as in DM.
     pub fn is_open(&self) -> bool {
-        self.rules.is_empty() && self.admin_token.is_none()
+        !self.rules.has_admin() && self.admin_token.is_none()
     }
 
     /// Whether workers and masters must prove their membership.
     pub fn authenticates_members(&self) -> bool {
-        self.cluster_token.is_some() || (self.has_tls && !self.rules.is_empty())
+        self.cluster_token.is_some() || (self.has_tls && self.rules.has_admin())
     }
 
     /// The holder of a token; `None` if the token is unknown.
@@ -58,7 +64,22 @@ impl Policy<'_> {
 
     /// The role with which a caller runs commands.
     pub fn role(&self, identity: &Identity) -> Option<Role> {
-        if self.is_open() && *identity != Identity::Stranger { Some(Role::Admin) } else { self.granted(identity) }
+        let granted = self.granted(identity);
+        let is_admin = self.is_open() && *identity != Identity::Stranger && granted != Some(Role::Proxy);
+        if is_admin { Some(Role::Admin) } else { granted }
+    }
+
+    /// The rule of a token or certificate.
+    pub fn grant(&self, identity: &Identity) -> Option<&Grant> {
+        match identity {
+            Identity::Certificate(names) => self.rules.grants().get(self.rules.of_certificate(names)?.0),
+            Identity::Token(name) => self.rules.grants().get(name).filter(|grant| grant.token.is_some()),
+            Identity::Stranger
+            | Identity::Anonymous
+            | Identity::AdminToken
+            | Identity::ClusterToken
+            | Identity::Master(_) => None,
+        }
     }
 
     /// The caller's name for messages and the audit log.
@@ -74,13 +95,15 @@ impl Policy<'_> {
         }
     }
 
-    /// Whether the caller may run the commands of `needed`.
+    /// Whether the caller may run the commands of `needed`. A proxy gets nothing else, not even what needs no credential.
     pub fn allows(&self, identity: &Identity, needed: Role) -> bool {
-        if needed.is_member() && !self.authenticates_members() {
-            return *identity != Identity::Stranger;
+        let granted = self.granted(identity);
+        let needs_credential = if needed.is_member() { self.authenticates_members() } else { !self.is_open() };
+        if needs_credential || granted == Some(Role::Proxy) {
+            granted.is_some_and(|role| role.includes(needed))
+        } else {
+            *identity != Identity::Stranger
         }
-        let role = if needed.is_member() { self.granted(identity) } else { self.role(identity) };
-        role.is_some_and(|role| role.includes(needed))
     }
 
     /// As [`Self::allows`].
@@ -88,11 +111,43 @@ impl Policy<'_> {
     /// # Errors
     /// What the caller lacks.
     pub fn require(&self, identity: &Identity, needed: Role) -> Result<(), Denial> {
+        if self.allows(identity, needed) {
+            return Ok(());
+        }
+        self.refuse_proxy(identity)?;
         match self.name(identity) {
-            _ if self.allows(identity, needed) => Ok(()),
+            _ if needed == Role::Proxy => Err(Denial::NotProxy),
             _ if needed.is_member() => Err(Denial::NotMember { needed }),
             Some(name) => Err(Denial::Role { caller: format!("{name:?}"), needed }),
             None => Err(Denial::Unauthenticated),
+        }
+    }
+
+    /// Decides about a request that needs no role.
+    ///
+    /// # Errors
+    /// The caller has the proxy role.
+    pub fn refuse_proxy(&self, identity: &Identity) -> Result<(), Denial> {
+        self.task_of(identity).map_or(Ok(()), |task| Err(Denial::OnlyProxy { task: task.clone() }))
+    }
+
+    /// Decides about a proxy of `tasks`, which are a task and its reverse task, for as long as its stream is open.
+    /// `admitted_by` is its [rule](Self::grant) when the stream began, so a new token of the same name does not help it.
+    ///
+    /// # Errors
+    /// The caller lacks the proxy role, has it for another task, or its rule was revoked or replaced.
+    pub fn require_proxy(
+        &self,
+        identity: &Identity,
+        admitted_by: Option<&Grant>,
+        tasks: [&str; 2],
+    ) -> Result<(), Denial> {
+        if !self.allows(identity, Role::Proxy) || self.grant(identity) != admitted_by {
+            return Err(Denial::NotProxy);
+        }
+        match self.task_of(identity) {
+            Some(task) if !tasks.contains(&task.as_str()) => Err(Denial::OnlyProxy { task: task.clone() }),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -112,11 +167,14 @@ impl Policy<'_> {
         }
     }
 
+    fn task_of(&self, identity: &Identity) -> Option<&TaskName> {
+        self.grant(identity)?.task.as_ref()
+    }
+
     fn granted(&self, identity: &Identity) -> Option<Role> {
         match identity {
             Identity::Stranger | Identity::Anonymous => None,
-            Identity::Certificate(names) => self.rules.of_certificate(names).map(|(_, role)| role),
-            Identity::Token(name) => self.rules.grants().get(name).filter(|it| it.token.is_some()).map(|it| it.role),
+            Identity::Certificate(_) | Identity::Token(_) => self.grant(identity).map(|grant| grant.role),
             Identity::AdminToken | Identity::Master(_) => Some(Role::Admin),
             Identity::ClusterToken => Some(Role::Master),
         }

@@ -17,12 +17,14 @@ pub enum Role {
     Worker,
     /// Takes part in Raft and forwards requests.
     Master,
+    /// Attaches as a dm-proxy of one task. No other role includes it, so no stronger credential works on a proxy's host.
+    Proxy,
 }
 
 impl Role {
     /// The inverse of `Display`.
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Viewer, Self::Operator, Self::Admin, Self::Worker, Self::Master]
+        [Self::Viewer, Self::Operator, Self::Admin, Self::Worker, Self::Master, Self::Proxy]
             .into_iter()
             .find(|role| role.to_string() == text)
     }
@@ -31,9 +33,9 @@ impl Role {
     pub fn includes(self, needed: Self) -> bool {
         self == needed
             || match self {
-                Self::Viewer | Self::Worker => false,
+                Self::Viewer | Self::Worker | Self::Proxy => false,
                 Self::Operator => needed == Self::Viewer,
-                Self::Admin => !needed.is_member(),
+                Self::Admin => matches!(needed, Self::Viewer | Self::Operator),
                 // A joining master lists the members, and workers may share its certificate.
                 Self::Master => matches!(needed, Self::Viewer | Self::Worker),
             }
@@ -53,6 +55,7 @@ impl fmt::Display for Role {
             Self::Admin => "admin",
             Self::Worker => "worker",
             Self::Master => "master",
+            Self::Proxy => "proxy",
         })
     }
 }

@@ -1,7 +1,8 @@
-//! The replicated access rules. They are either empty or name an admin.
+//! The replicated access rules. They name an admin, or else only proxies.
 
 use std::collections::BTreeMap;
 
+use dm_model::TaskName;
 use serde::{Deserialize, Serialize};
 
 use crate::{digest::Digest, error::RuleError, role::Role};
@@ -13,16 +14,19 @@ const MAX_RULES: usize = 1000;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Rules {
     grants: BTreeMap<String, Grant>,
-    /// Signs forwarded callers. It is set with the first rule.
+    /// Signs forwarded callers. It is set with the first admin.
     pub(crate) key: Option<Digest>,
 }
 
 /// The rule for one name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
     /// `None` if the name is a certificate's.
     pub token: Option<Digest>,
+    /// The task to which [`Role::Proxy`] is bound. Other roles have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskName>,
 }
 
 /// One edit of the rules.
@@ -39,12 +43,24 @@ pub enum Change {
     },
     /// Removes all rules.
     Clear,
+    /// As `Grant`, for [`Role::Proxy`].
+    GrantProxy {
+        name: String,
+        task: TaskName,
+        token: Option<Digest>,
+    },
 }
 
 impl Rules {
     /// Whether there is no rule.
     pub fn is_empty(&self) -> bool {
         self.grants.is_empty()
+    }
+
+    /// Whether the rules close the cluster. Those of proxies do not, so that a cluster which only `DM_ADMIN_TOKEN` closes
+    /// can have them.
+    pub(crate) fn has_admin(&self) -> bool {
+        self.grants.values().any(|grant| grant.role == Role::Admin)
     }
 
     /// All rules by name.
@@ -59,7 +75,7 @@ impl Rules {
         })
     }
 
-    /// The rules after all `changes`. `key` must be random; it is used if these are the first rules.
+    /// The rules after all `changes`. `key` must be random; it is used if they add the first admin.
     ///
     /// # Errors
     /// A name is invalid, taken or unknown, or no admin would remain.
@@ -67,14 +83,25 @@ impl Rules {
         let mut rules = Self { grants: self.grants.clone(), key: self.key.or(Some(key)) };
         for change in changes {
             match change {
-                Change::Grant { name, role, token } => rules.grant(name, Grant { role: *role, token: *token })?,
+                Change::Grant { name, role, token } => {
+                    rules.grant(name, Grant { role: *role, token: *token, task: None })?;
+                }
+                Change::GrantProxy { name, task, token } => {
+                    rules.grant(name, Grant { role: Role::Proxy, token: *token, task: Some(task.clone()) })?;
+                }
                 Change::Revoke { name } => {
                     rules.grants.remove(name).ok_or_else(|| RuleError::Unknown { name: name.clone() })?;
                 }
                 Change::Clear => return Ok(Self::default()),
             }
         }
-        if rules.grants.values().any(|grant| grant.role == Role::Admin) { Ok(rules) } else { Err(RuleError::NoAdmin) }
+        if rules.has_admin() {
+            Ok(rules)
+        } else if !self.has_admin() && rules.grants.values().all(|grant| grant.role == Role::Proxy) {
+            Ok(Self { key: None, ..rules })
+        } else {
+            Err(RuleError::NoAdmin)
+        }
     }
 
     fn grant(&mut self, name: &str, grant: Grant) -> Result<(), RuleError> {
@@ -83,10 +110,14 @@ impl Rules {
             return invalid("a name must have 1 to 255 bytes and no control characters");
         }
         if grant.token.is_some() && grant.role.is_member() {
-            return invalid("a token's role must be viewer, operator or admin; members use DM_CLUSTER_TOKEN");
+            return invalid("a token's role must be viewer, operator, admin or proxy; members use DM_CLUSTER_TOKEN");
         }
+        if grant.role == Role::Proxy && grant.task.is_none() {
+            return invalid("the proxy role needs a task");
+        }
+        let token = grant.token;
         match self.grants.insert(name.to_owned(), grant) {
-            Some(old) if old.token.or(grant.token).is_some() => Err(RuleError::Exists { name: name.to_owned() }),
+            Some(old) if old.token.or(token).is_some() => Err(RuleError::Exists { name: name.to_owned() }),
             None if self.grants.len() > MAX_RULES => invalid(&format!("at most {MAX_RULES} rules are allowed")),
             Some(_) | None => Ok(()),
         }

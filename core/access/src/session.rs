@@ -23,9 +23,10 @@ pub fn link_token(admin_token: &str) -> String {
 /// Exchanges a token for a cookie value.
 ///
 /// # Errors
-/// The token is unknown, or is the cluster token.
+/// The token is unknown, or is the cluster token or a proxy's.
 pub fn begin(policy: &Policy<'_>, token: &str, now: UnixMillis) -> Result<String, Denial> {
     let name = match policy.identify(token) {
+        Some(identity) if policy.refuse_proxy(&identity).is_err() => return Err(Denial::Unauthenticated),
         Some(Identity::Token(name)) => name,
         Some(Identity::AdminToken) => String::new(),
         None if policy.admin_token.is_some_and(|key| key.has_signed("link", "", token)) => String::new(),

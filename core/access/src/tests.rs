@@ -1,6 +1,6 @@
 //! The rules, seen by an attacker and by an admin who makes mistakes.
 
-use dm_model::UnixMillis;
+use dm_model::{TaskName, UnixMillis};
 
 use super::{Role::*, audit::*, forwarded::Client, members::Member, *};
 
@@ -10,6 +10,10 @@ fn token(name: &str, role: Role) -> Change {
 
 fn grant(name: &str, role: Role) -> Change {
     Change::Grant { name: name.into(), role, token: None }
+}
+
+fn proxy(name: &str, secret: Option<&str>) -> Change {
+    Change::GrantProxy { name: name.into(), task: TaskName::parse("shop").unwrap(), token: secret.map(Digest::of) }
 }
 
 fn revoke(name: &str) -> Change {
@@ -31,7 +35,7 @@ fn policy(rules: &Rules) -> Policy<'_> {
 }
 
 fn allowed(policy: &Policy<'_>, identity: &Identity) -> Vec<Role> {
-    [Viewer, Operator, Admin, Worker, Master].into_iter().filter(|role| policy.allows(identity, *role)).collect()
+    [Viewer, Operator, Admin, Worker, Master, Proxy].into_iter().filter(|role| policy.allows(identity, *role)).collect()
 }
 
 #[test]
@@ -56,9 +60,9 @@ fn each_identity_has_exactly_its_roles() {
 fn without_rules_only_the_environment_closes_a_cluster() {
     let (rules, set) = (Rules::default(), Some(Digest::of("t")));
     for (admin_token, cluster_token, expected) in [
-        (None, None, vec![Viewer, Operator, Admin, Worker, Master]),
+        (None, None, vec![Viewer, Operator, Admin, Worker, Master, Proxy]),
         (set, None, vec![Worker, Master]),
-        (None, set, vec![Viewer, Operator, Admin]),
+        (None, set, vec![Viewer, Operator, Admin, Proxy]),
         (set, set, vec![]),
     ] {
         let policy = Policy { admin_token, cluster_token, ..policy(&rules) };
@@ -79,10 +83,54 @@ fn rules_keep_an_admin_and_tokens_are_not_overwritten() {
         token("op", Admin),
         token("", Admin),
         token("x", Worker),
+        token("x", Proxy),
+        proxy("vi", None),
         grant("\n", Admin),
         revoke("x"),
     ] {
         assert!(rules(std::slice::from_ref(&bad)).is_err(), "{bad:?}");
+    }
+}
+
+#[test]
+fn a_proxy_has_no_other_role_even_where_none_is_required() {
+    let proxies = [proxy("web", Some("web-secret")), proxy("web.example", None)];
+    for rules in [rules(&proxies).unwrap(), Rules::default().changed(&proxies, Digest::default()).unwrap()] {
+        for has_tls in [false, true] {
+            let policy = Policy { has_tls, ..policy(&rules) };
+            for identity in [policy.identify("web-secret").unwrap(), certificate("web.example")] {
+                assert_eq!((allowed(&policy, &identity), policy.role(&identity)), (vec![Proxy], Some(Proxy)));
+                assert!(policy.refuse_proxy(&identity).is_err());
+            }
+            assert!(session::begin(&policy, "web-secret", UnixMillis(0)).is_err());
+        }
+    }
+}
+
+#[test]
+fn the_rules_of_proxies_neither_close_nor_open_a_cluster() {
+    let alone = Rules::default().changed(&[proxy("web", None)], Digest::of("key")).unwrap();
+    assert!(policy(&alone).is_open() && !policy(&alone).authenticates_members());
+    assert_eq!(alone.changed(&[revoke("web")], Digest::of("key")), Ok(Rules::default()));
+    assert_eq!(alone.changed(&[token("vi", Viewer)], Digest::of("key")), Err(RuleError::NoAdmin));
+    let master = Member { name: "x".into(), role: Master, certificate: vec!["m".into()] };
+    assert_eq!(members::plan(&alone, token("ada", Admin), &[master]).unwrap().changes[1..], [grant("m", Master)]);
+    let closed = alone.changed(&[token("ada", Admin)], Digest::of("key")).unwrap();
+    assert_eq!(closed.changed(&[revoke("ada")], Digest::of("key")), Err(RuleError::NoAdmin));
+}
+
+#[test]
+fn a_proxy_is_bound_to_its_task_and_to_the_rule_that_admitted_it() {
+    let (before, web) = (rules(&[proxy("web", Some("old"))]).unwrap(), Identity::Token("web".into()));
+    let admitted_by = before.grants().get("web");
+    let decide = |rules: &Rules, tasks| policy(rules).require_proxy(&web, admitted_by, tasks);
+    assert_eq!(decide(&before, ["shop-back", "shop"]), Ok(()));
+    assert!(matches!(decide(&before, ["crm", "crm-back"]), Err(Denial::OnlyProxy { .. })));
+    for after in [rules(&[]), rules(&[proxy("web", Some("new"))]), Ok(Rules::default())] {
+        assert_eq!(decide(&after.unwrap(), ["shop", "shop-back"]), Err(Denial::NotProxy));
+    }
+    for stronger in [Identity::ClusterToken, Identity::AdminToken, certificate("w")] {
+        assert_eq!(policy(&before).require(&stronger, Proxy), Err(Denial::NotProxy));
     }
 }
 
@@ -140,6 +188,10 @@ fn no_change_locks_a_master_out() {
         (&none, grant("host", Admin), &all[..], false),
         (&none, grant("w", Admin), &all, false),
         (&none, token("ada", Admin), &down, false),
+        (&none, proxy("host", None), &all, false),
+        (&none, proxy("web", None), &down, false),
+        (&none, proxy("web", None), &all, true),
+        (&rules, proxy("w", None), &all, false),
         (&rules, grant("m", Admin), &all, false),
         (&rules, revoke("m"), &all, false),
         (&rules, revoke("m"), &down, false),
@@ -177,7 +229,10 @@ fn the_log_is_bounded_and_denials_do_not_flush_it() {
     for id in 0..13_000 {
         log.put(Record { id, outcome: if id < 10_500 { Outcome::Done } else { Outcome::Denied }, ..Record::default() });
     }
-    assert_eq!((log.search("", "").len(), log.search("", "DENIED").len()), (MAX_RECORDS, MAX_DENIED));
+    assert_eq!((log.search("", "").len(), log.search("", "DENIED").len()), (MAX_RECORDS, MAX_UNPRIVILEGED));
+    (13_000..15_000)
+        .for_each(|id| log.put(Record { id, role: Some(Proxy), outcome: Outcome::Done, ..Record::default() }));
+    assert_eq!(log.search("", "").iter().filter(|record| record.id < 10_500).count(), MAX_RECORDS - MAX_UNPRIVILEGED);
     let long = || "🦀\n".repeat(999);
     let it = Record { caller: long(), address: long(), command: long(), task: long(), ..Record::default() }.bounded();
     let text = [it.caller, it.address, it.command, it.task].concat();

@@ -4,14 +4,19 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessSubcommand {
-    /// Creates a token and prints it once; the first rule must name an admin, and turns access control on
-    #[command(after_help = "Examples:\n  dmctl access create-token ada --role admin")]
+    /// Creates a token and prints it once; the first rule, except a proxy's, must name an admin, and turns access control on
+    #[command(
+        after_help = "Examples:\n  dmctl access create-token ada --role admin\n  dmctl access create-token web --role proxy --task shop"
+    )]
     CreateToken {
         /// The name that the audit log shows
         name: String,
         /// What the token may do
-        #[arg(long, value_parser = ["viewer", "operator", "admin"])]
+        #[arg(long, value_parser = ["viewer", "operator", "admin", "proxy"])]
         role: String,
+        /// The only task whose dm-proxy may use the token
+        #[arg(long, required_if_eq("role", "proxy"))]
+        task: Option<String>,
     },
     /// Sets the role of a client certificate
     #[command(after_help = "Examples:\n  dmctl access grant ops.example.com --role operator")]
@@ -19,8 +24,11 @@ pub(crate) enum AccessSubcommand {
         /// The certificate's common name, or a DNS or URI subject alternative name
         name: String,
         /// What the certificate may do
-        #[arg(long, value_parser = ["viewer", "operator", "admin", "worker", "master"])]
+        #[arg(long, value_parser = ["viewer", "operator", "admin", "proxy", "worker", "master"])]
         role: String,
+        /// The only task whose dm-proxy may use the certificate
+        #[arg(long, required_if_eq("role", "proxy"))]
+        task: Option<String>,
     },
     /// Removes a token with its console sessions, or the role of a certificate
     #[command(after_help = "Examples:\n  dmctl access revoke ada")]

@@ -16,12 +16,9 @@ use dm_runtime::token::Bearer;
 pub(crate) struct TokenFile(PathBuf);
 
 impl TokenFile {
-    /// Writes a file that only this user can read.
+    /// As [`write()`].
     pub(crate) fn create(path: PathBuf, token: &str) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")))?;
-        // An existing file would keep its permissions, and might be a symbolic link.
-        let _absent = fs::remove_file(&path);
-        writeln!(File::options().write(true).create_new(true).mode(0o600).open(&path)?, "{token}")?;
+        write(&path, token)?;
         Ok(Self(path))
     }
 }
@@ -30,6 +27,14 @@ impl Drop for TokenFile {
     fn drop(&mut self) {
         let _absent = fs::remove_file(&self.0);
     }
+}
+
+/// Writes a file that only this user can read.
+pub(crate) fn write(path: &Path, token: &str) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")))?;
+    // An existing file would keep its permissions, and might be a symbolic link.
+    let _absent = fs::remove_file(path);
+    writeln!(File::options().write(true).create_new(true).mode(0o600).open(path)?, "{token}")
 }
 
 /// Where the token for a loopback port is kept; `None` without a home directory.

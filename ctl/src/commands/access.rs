@@ -11,26 +11,23 @@ use crate::{
 };
 
 pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<CommandOutput> {
-    let (done, op, name, role) = match command {
+    let of = |op: AccessOp, name| ChangeAccessRequest { op: op.into(), name, ..ChangeAccessRequest::default() };
+    let (done, request) = match command {
         AccessSubcommand::List => return list(globals).await,
-        AccessSubcommand::CreateToken { name, role } => (
+        AccessSubcommand::CreateToken { name, role, task } => (
             format!("Created the {role} token {name}. Store it now; it cannot be shown again."),
-            AccessOp::CreateToken,
-            name,
-            role,
+            ChangeAccessRequest { role, proxy_task: task.unwrap_or_default(), ..of(AccessOp::CreateToken, name) },
         ),
-        AccessSubcommand::Grant { name, role } => {
-            (format!("Certificate {name} has the {role} role."), AccessOp::GrantCertificate, name, role)
-        }
-        AccessSubcommand::Revoke { name } => (format!("Revoked {name}."), AccessOp::RevokeAccess, name, String::new()),
-        AccessSubcommand::Disable { .. } => {
-            ("Removed all rules.".to_owned(), AccessOp::ClearAccess, String::new(), String::new())
-        }
+        AccessSubcommand::Grant { name, role, task } => (
+            format!("Certificate {name} has the {role} role."),
+            ChangeAccessRequest { role, proxy_task: task.unwrap_or_default(), ..of(AccessOp::GrantCertificate, name) },
+        ),
+        AccessSubcommand::Revoke { name } => (format!("Revoked {name}."), of(AccessOp::RevokeAccess, name)),
+        AccessSubcommand::Disable { .. } => ("Removed all rules.".to_owned(), of(AccessOp::ClearAccess, String::new())),
     };
-    let request = ChangeAccessRequest { op: op.into(), name, role };
-    let response = ask(globals, request, async |master, request| master.change_access(request).await).await?;
+    let response = ask(globals, request.clone(), async |master, request| master.change_access(request).await).await?;
     let json = CommandOutput::json(&response, "pb.ChangeAccessResponse", response.result)?;
-    Ok(json.or_view(globals, || view::access::change(&response, &done)))
+    Ok(json.or_view(globals, || view::access::change(&request, &response, &done)))
 }
 
 async fn list(globals: &Globals) -> Result<CommandOutput> {

@@ -10,6 +10,7 @@ mod preflight;
 mod print_config;
 mod progress;
 mod proxy_command;
+mod proxy_token;
 mod screen;
 mod submit;
 mod validated;

@@ -2,7 +2,7 @@
 
 use dm_proto::{
     cluster::AuditOutcome,
-    pb::{AuditRecord, ChangeAccessResponse, ListAccessResponse, ListAuditResponse},
+    pb::{AuditRecord, ChangeAccessRequest, ChangeAccessResponse, ListAccessResponse, ListAuditResponse},
 };
 
 use super::{
@@ -10,17 +10,20 @@ use super::{
     outcome,
 };
 
-pub(crate) fn change(response: &ChangeAccessResponse, done: &str) -> String {
+pub(crate) fn change(request: &ChangeAccessRequest, response: &ChangeAccessResponse, done: &str) -> String {
     let usage = match response.token.as_str() {
         "" => String::new(),
+        token if !request.proxy_task.is_empty() => {
+            format!("  {token}\n\ndm-proxy reads it from DM_PROXY_TOKEN or --token-file.")
+        }
         token => format!("  {token}\n\ndmctl reads it from DM_TOKEN or --token-file, and the console asks for it."),
     };
     page([outcome::plain(response.result, &response.msg, done), usage, list("Notes", &response.notes)])
 }
 
 pub(crate) fn rules(response: ListAccessResponse) -> String {
-    let rows = response.rules.into_iter().map(|rule| [rule.name, rule.kind, rule.role]);
-    page([table(["NAME", "KIND", "ROLE"], rows), response.notes.join("\n"), response.msg])
+    let rows = response.rules.into_iter().map(|rule| [rule.name, rule.kind, rule.role, rule.task]);
+    page([table(["NAME", "KIND", "ROLE", "TASK"], rows), response.notes.join("\n"), response.msg])
 }
 
 pub(crate) fn audit(response: ListAuditResponse) -> String {

@@ -1,6 +1,7 @@
 //! Whether a source's accounts work in the target, and the [`Scripts`] that create them there.
 
 mod access;
+mod hashes;
 mod login;
 mod scripts;
 #[cfg(test)]
@@ -15,8 +16,8 @@ use dm_model::{
     privilege::line::{Grant, Level, Line},
 };
 
-pub use self::scripts::Scripts;
 use self::{access::portable, login::Login};
+pub use self::{hashes::application_hashes, scripts::Scripts};
 use crate::{
     grant::{is_broad, narrow},
     routes::{Routed, Routes},

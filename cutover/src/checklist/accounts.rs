@@ -11,16 +11,20 @@ use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
     plan,
 };
-use dm_cutover_rules::account::{Account, Destination, Fault, Reach, Scripts};
+use dm_cutover_rules::{
+    account::{self, Account, Destination, Fault, Reach, Scripts},
+    writes::Scope as _,
+};
 use dm_model::{
     Product,
     human::{plural, short_list, short_list_of_clauses},
     privilege::{Databases, Duty},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
+use dm_rules::block_allow::is_system_schema;
 
 use crate::{
-    Address, Migration, Result,
+    Address, Migration, Result, Source,
     checklist::{
         objects::{Objects, current_user},
         problem::{ChecklistProblem, reason},
@@ -119,6 +123,24 @@ pub(crate) async fn review(
         }
     }
     Ok((Item::new(Topic::Accounts, summary, findings), scripts))
+}
+
+/// The `mysql_native_password` hashes in `source` that a dm-proxy may get, each with its user name. Empty if DM may not
+/// read the accounts.
+///
+/// # Errors
+/// The source does not answer.
+pub async fn application_hashes(migration: &Migration, source: &Source) -> Result<Vec<(String, String)>> {
+    let mut server = source.connect().await?;
+    let all = match catalog::accounts(&mut server).await {
+        Err(error) if error.number().is_some() => return Ok(Vec::new()),
+        accounts => accounts?,
+    };
+    let mut databases = Vec::new();
+    let name = |bytes: &&[u8]| String::from_utf8_lossy(bytes).into_owned();
+    server.read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name))).await?;
+    databases.retain(|database: &String| !is_system_schema(database) && source.has_schema(database));
+    Ok(account::application_hashes(&all, &databases, &[&source.config.from.user, &migration.target.user]))
 }
 
 /// `None`, with a finding, if the server refuses.

@@ -1,6 +1,7 @@
 //! The item Proxies: whether every session of every dm-proxy can continue on the target. A proxy rewrites no statement, and
 //! moves a session as a whole.
 
+mod exposure;
 mod problem;
 mod remainder;
 
@@ -44,6 +45,7 @@ pub async fn review_proxies(
             ),
         }
     }
+    findings.extend(Box::pin(exposure::review(migration, source, proxies)).await?);
     // Only the first few of a finding are named.
     sessions.sort_by_key(|it| Reverse(it.pinned_ms));
     let remainder = Remainder::read(source).await?;

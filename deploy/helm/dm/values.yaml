@@ -11,10 +11,12 @@ imagePullSecrets: []
 # Cannot be changed after the installation.
 clusterDomain: cluster.local
 
-# Mutual TLS. Set both or neither. Each Secret has the keys ca.crt, tls.crt and tls.key.
+# Mutual TLS. Set the first two, or neither. Each Secret has the keys ca.crt, tls.crt and tls.key.
 tls:
   masterSecret: ""
   workerSecret: ""
+  # Required for proxies. Its names must differ from those of masters and workers.
+  proxySecret: ""
 # Each key becomes a file for `password-file: /etc/dm/passwords/KEY`.
 passwordSecret: ""
 # More directories for `password-file`, such as a sidecar's volume. Both values override `allowed-password-paths` in `config`.
@@ -77,10 +79,12 @@ worker:
   extraVolumeMounts: []
   initContainers: []
 
-# See docs/verify/dm-proxy.md. Proxies use the workers' certificate and token.
+# See docs/verify/dm-proxy.md. Proxies get neither `passwordSecret` nor `clusterTokenSecret`.
 proxy:
   # An existing task. Without one there are no proxies.
   task: ""
+  # Its key `token` holds the output of `dmctl access create-token NAME --role proxy --task TASK`.
+  tokenSecret: ""
   replicas: 2
   antiAffinity: preferred
   topologyKey: kubernetes.io/hostname

@@ -5,6 +5,7 @@ use dm_access::{
     audit::{Outcome, Record},
     members, new_token,
 };
+use dm_model::TaskName;
 use dm_proto::{
     cluster::AuditOutcome,
     pb::{self, AccessOp},
@@ -30,7 +31,7 @@ pub(crate) async fn change(
     leading
         .propose(Command::ChangeAccess(ChangeAccess { changes, key: Digest::of(&new_token(rand::random())) }))
         .await?;
-    if context.access.policy(&state).is_open() && request.op() != AccessOp::ClearAccess {
+    if context.access.policy(&state).is_open() && !context.access.policy(&context.cluster.local()).is_open() {
         notes.push("Access control is now on: every client needs a token or a certificate with a role.".to_owned());
     }
     notes.extend(context.access.policy(&context.cluster.local()).warning().map(str::to_owned));
@@ -38,18 +39,33 @@ pub(crate) async fn change(
 }
 
 fn parse(context: &Context, request: &pb::ChangeAccessRequest, token: &str) -> Result<Change, RuleError> {
-    let invalid = |reason: &str| RuleError::Invalid { reason: reason.to_owned() };
-    let role =
-        Role::parse(&request.role).ok_or_else(|| invalid("the roles are viewer, operator, admin, worker and master"));
-    let name = request.name.clone();
     match request.op() {
-        AccessOp::CreateToken => Ok(Change::Grant { name, role: role?, token: Some(Digest::of(token)) }),
-        AccessOp::GrantCertificate if context.is_encrypted => Ok(Change::Grant { name, role: role?, token: None }),
+        AccessOp::CreateToken => parse_grant(request, Some(Digest::of(token))),
+        AccessOp::GrantCertificate if context.is_encrypted => parse_grant(request, None),
         AccessOp::GrantCertificate => Err(invalid("clients have no certificates without TLS; use create-token")),
-        AccessOp::RevokeAccess => Ok(Change::Revoke { name }),
+        AccessOp::RevokeAccess => Ok(Change::Revoke { name: request.name.clone() }),
         AccessOp::ClearAccess => Ok(Change::Clear),
         AccessOp::InvalidAccessOp => Err(invalid("the operation is missing")),
     }
+}
+
+/// The task of a proxy's rule need not exist: a proxy outlives its task.
+fn parse_grant(request: &pb::ChangeAccessRequest, token: Option<Digest>) -> Result<Change, RuleError> {
+    let name = request.name.clone();
+    let role = Role::parse(&request.role)
+        .ok_or_else(|| invalid("the roles are viewer, operator, admin, proxy, worker and master"))?;
+    if request.proxy_task.is_empty() {
+        return Ok(Change::Grant { name, role, token });
+    }
+    if role != Role::Proxy {
+        return Err(invalid("only the proxy role is bound to a task"));
+    }
+    let task = TaskName::parse(request.proxy_task.as_str()).map_err(|error| invalid(&error.to_string()))?;
+    Ok(Change::GrantProxy { name, task, token })
+}
+
+fn invalid(reason: &str) -> RuleError {
+    RuleError::Invalid { reason: reason.to_owned() }
 }
 
 pub(crate) fn list(
@@ -62,6 +78,7 @@ pub(crate) fn list(
         name: name.clone(),
         kind: if grant.token.is_some() { "token" } else { "certificate" }.to_owned(),
         role: grant.role.to_string(),
+        task: grant.task.as_ref().map(ToString::to_string).unwrap_or_default(),
     });
     let admin_token =
         policy.admin_token.map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));

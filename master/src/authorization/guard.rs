@@ -177,6 +177,10 @@ impl Visit<'_> {
         let peer = self.head.extensions.get::<ConnectInfo<SocketAddr>>();
         let address = peer.map(|peer| peer.0.ip().to_canonical().to_string()).unwrap_or_default();
         let mut client = Client { identity, address, interface };
+        // The metrics name the tables of all tasks, and the content type of gRPC does not keep a request from them.
+        if self.is_public() {
+            policy.refuse_proxy(&client.identity)?;
+        }
         if interface == Interface::Grpc {
             if let Some(header) = self.header(CALLER_HEADER) {
                 client = client.on_behalf_of(&policy, header)?;

@@ -5,18 +5,15 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use dm_access::{
-    Digest, Policy,
-    audit::{Outcome, Record},
-};
+use dm_access::{Digest, Policy, audit::Record};
 use dm_runtime::{tls::Tls, token};
 use dm_state::State;
 use tokio::sync::Semaphore;
 
 /// Further records are only in the log file.
 const MAX_BACKLOG: usize = 1000;
-/// Denied requests may not crowd out the others.
-const MAX_BACKLOG_DENIED: usize = 100;
+/// Denied requests and proxies may not crowd out the others.
+const MAX_BACKLOG_UNPRIVILEGED: usize = 100;
 /// Anybody can send unknown credentials, and each linearizable read is work for Raft.
 const MAX_CATCH_UPS: usize = 8;
 
@@ -62,7 +59,7 @@ impl Access {
     /// Keeps a record for later replication, if there is room.
     pub(crate) fn defer(&self, record: Record) {
         let mut backlog = self.backlog();
-        if backlog.len() < if record.outcome == Outcome::Denied { MAX_BACKLOG_DENIED } else { MAX_BACKLOG } {
+        if backlog.len() < if record.is_unprivileged() { MAX_BACKLOG_UNPRIVILEGED } else { MAX_BACKLOG } {
             backlog.push_back(record);
         }
     }

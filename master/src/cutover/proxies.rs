@@ -1,17 +1,18 @@
 //! The leader's side of dm-proxy (ADR 81). The log tells the proxies what to do; the steps here wait for their reports.
 
+mod logins;
 mod membership;
 pub(crate) mod stream;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dm_cutover::{Migration, Result, Source};
+use dm_cutover::{Migration, Result, Source, checklist};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
 };
 use dm_model::human::{short_list, short_list_of_clauses};
-use dm_proto::proxy::{Census, ClientSession, Survey, answer, question};
+use dm_proto::proxy::{Census, ClientSession, NativeLogin, Survey, answer, question};
 use dm_proxy_gate::{Order, Phase};
 use dm_proxy_protocol::Programs;
 use dm_state::record::Proxy;
@@ -148,16 +149,35 @@ async fn stopped(
 /// One census for each of `proxies`.
 async fn ask(leading: &LeaderState, migration: &Migration, proxies: &[Proxy]) -> Result<Vec<Surveyed>> {
     let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(Vec::new()) };
-    let survey =
-        Survey { policy: json(&migration.options.proxies), programs: json(&Box::pin(programs(source)).await?) };
-    let answers =
-        join_all(proxies.iter().map(|it| leading.proxies.ask(it, question::Body::Survey(survey.clone())))).await;
-    let census = |answer| match answer {
+    let (policy, programs) = (json(&migration.options.proxies), json(&Box::pin(programs(source)).await?));
+    let shown = join_all(proxies.iter().map(|proxy| logins::ask(leading, proxy))).await;
+    let hashes = if shown.iter().flatten().all(Vec::is_empty) {
+        Vec::new()
+    } else {
+        Box::pin(checklist::application_hashes(migration, source)).await?
+    };
+    let survey = Survey { policy, programs, hashes: Vec::new() };
+    let censuses = proxies.iter().zip(shown).map(|(proxy, shown)| census(leading, proxy, &survey, &hashes, shown));
+    Ok(join_all(censuses).await)
+}
+
+/// Sends `survey` with those of `hashes` whose logins the proxy has `shown`.
+async fn census(
+    leading: &LeaderState,
+    proxy: &Proxy,
+    survey: &Survey,
+    hashes: &[(String, String)],
+    shown: std::result::Result<Vec<NativeLogin>, String>,
+) -> Surveyed {
+    let hashes = logins::proven(hashes, &shown?);
+    for hash in &hashes {
+        info!(proxy = proxy.name, addr = proxy.address, user = hash.user, "proxy receives an account's password hash");
+    }
+    match leading.proxies.ask(proxy, question::Body::Survey(Survey { hashes, ..survey.clone() })).await {
         answer::Body::Census(census) => Ok(census),
         answer::Body::Error(reason) => Err(reason),
-        answer::Body::Workload(_) => Err("it has sent no census".to_owned()),
-    };
-    Ok(answers.into_iter().map(census).collect())
+        answer::Body::Logins(_) | answer::Body::Workload(_) => Err("it has sent no census".to_owned()),
+    }
 }
 
 /// The session state that stored programs can create. The application's accounts may not read their definitions.

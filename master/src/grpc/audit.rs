@@ -99,6 +99,11 @@ pub(crate) async fn record_done(context: &Context, caller: &Caller, command: Str
     Audit(Some(started(caller, command, task.to_owned()))).finish(context, Outcome::Done).await;
 }
 
+/// Records an action that must not wait for its record.
+pub(super) fn record_later(context: &Context, caller: &Caller, command: String, task: &str, outcome: Outcome) {
+    conclude_later(context, Record { outcome, ..started(caller, command, task.to_owned()) });
+}
+
 /// Replicates the backlog until `stop`.
 pub(crate) async fn drain_backlog(context: Context, stop: CancellationToken) {
     let drain = async {

@@ -139,7 +139,7 @@ commands! {
         MetaGet       Admin;
         Attach        Worker;
         AskLock       Worker;
-        AttachProxy   Worker;
+        AttachProxy   Proxy;
     }
 
     @by_hand {

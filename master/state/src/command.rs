@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use dm_access::{Change, Role};
 use dm_model::{Revision, UnixMillis};
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +41,8 @@ pub use crate::apply::{
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies.
-pub const COMMAND_VERSION: u32 = 5;
+/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
+pub const COMMAND_VERSION: u32 = 6;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,7 +186,16 @@ impl Command {
     fn fields_since(&self) -> u32 {
         let has_shards_or_tables = matches!(self, Self::CreateTask(it) if it.sharding.is_some())
             || matches!(self, Self::UpdateTask(it) if it.sharding.is_some() || !it.added.is_empty());
-        if has_shards_or_tables { 3 } else { 1 }
+        let grants_proxy = |change: &Change| matches!(change, Change::GrantProxy { .. });
+        let has_proxy_role = matches!(self, Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy))
+            || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
+        if has_proxy_role {
+            6
+        } else if has_shards_or_tables {
+            3
+        } else {
+            1
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use tonic::Code;
 use crate::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, words};
 
 /// The flags and the identity of a new certificate.
-fn sign(authority: &Authority, name: &str) -> Result<(Vec<String>, Tls)> {
+pub(crate) fn sign(authority: &Authority, name: &str) -> Result<(Vec<String>, Tls)> {
     let signed = authority.sign(name, &["127.0.0.1", &format!("{name}.example")])?;
     let [ca, cert, key] = [authority.ca(), signed.cert, signed.key].map(|path| path.display().to_string());
     let flags = vec![format!("--ssl-ca={ca}"), format!("--ssl-cert={cert}"), format!("--ssl-key={key}")];

@@ -33,13 +33,19 @@ async fn neither_another_user_nor_a_viewer_gets_a_password_or_a_row() -> Result<
     Ok(())
 }
 
-async fn every_port_is_closed(shop: &Shop) -> Result<()> {
+/// The addresses of the master, of its peer port and of the worker.
+pub(crate) fn addresses(shop: &Shop) -> Result<[String; 3]> {
     let [master, worker] = [shop.port, shop.port + 1].map(|port| format!("127.0.0.1:{port}"));
     let log = fs::read_to_string(shop.folder().join("dm/migrate/shop/dm-master.log"))?;
     let peer = log
         .lines()
         .filter(|line| line.contains("dm-master runs"))
         .find_map(|line| line.split_once("[peer=")?.1.split(']').next());
+    Ok([master, peer.context("find the peer port")?.trim_matches('"').to_owned(), worker])
+}
+
+async fn every_port_is_closed(shop: &Shop) -> Result<()> {
+    let [master, peer, worker] = addresses(shop)?;
     for (addr, method) in [
         (master.as_str(), ATTACH),
         (&master, "dm.session.Session/AskLock"),
@@ -49,7 +55,7 @@ async fn every_port_is_closed(shop: &Shop) -> Result<()> {
         (&worker, "pb.Worker/ListCopyProgress"),
         (&worker, "pb.Worker/GetCfg"),
         (&worker, "pb.Worker/RunJob"),
-        (peer.context("find the peer port")?.trim_matches('"'), JOIN),
+        (&peer, JOIN),
     ] {
         assert_eq!(call(addr, None, method, &[]).await?, Code::PermissionDenied, "{method}");
     }

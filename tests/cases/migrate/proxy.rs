@@ -1,4 +1,6 @@
-//! The printed `dm-proxy` command works, and its proxy outlives a `dmctl migrate`, whose next run has new tokens.
+//! The printed `dm-proxy` command works, and its proxy and its token outlive a `dmctl migrate`.
+
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -23,9 +25,13 @@ async fn the_printed_proxy_outlives_dmctl_and_moves_a_session() -> Result<()> {
     let login = wait::until("a login", LIMIT, || async { Ok(Some(Conn::new(opts.clone()).await?)) });
     let mut conn = login.await.with_context(|| proxy.log_tail(20))?;
 
+    let file = shop.folder().join("dm/migrate/shop/proxy-token");
+    let token = fs::read_to_string(&file)?;
     run.stop(Signal::SIGINT).await?;
+    ensure!(!file.exists(), "the proxy would attach to whoever takes the master's port");
     conn.query_drop("INSERT INTO shop.log VALUES (77)").await?;
     let run = shop.migrate("SRC/shop DST")?.prints("In sync").await?;
+    ensure!(fs::read_to_string(&file)? == token);
     shop.dmctl().ok(&["cutover", "shop", "--max-hold=10s", "--max-downtime=1m"]).await?;
     run.stop(Signal::SIGINT).await?;
     ensure!(conn.query_first("SELECT @@port").await? == Some(shop.target.port()));

@@ -63,7 +63,8 @@ async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
     let shop = Shop::start().await?;
-    let accounts = "CREATE USER lone IDENTIFIED BY 'x'; CREATE USER shut IDENTIFIED BY 'x'";
+    let accounts =
+        "CREATE USER lone IDENTIFIED BY 'x'; CREATE USER shut IDENTIFIED BY 'x'; GRANT SELECT ON shop.* TO lone, shut";
     let crm = "CREATE DATABASE crm; CREATE TABLE crm.leads (id INT); GRANT SELECT ON crm.* TO app";
     shop.source.execute_as_root(&[accounts, crm]).await?;
     shop.target.execute_as_root(&["CREATE USER shut IDENTIFIED BY 'x' ACCOUNT LOCK"]).await?;

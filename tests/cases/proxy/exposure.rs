@@ -28,12 +28,12 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
     let mut conn = connect(&local).await?;
     conn.query_drop(format!("SET PASSWORD = PASSWORD('{PASSWORD}')")).await?;
 
-    // Each proxy reads the accounts again before it answers.
-    shop.json("cutover shop --dry-run").await?;
-    let log = open.log_tail(usize::MAX);
-    ensure!(log.matches("masked@127.0.0.0/255.0.0.0, near@127.0.%, root@").count() == 1, "{log}");
-    ensure!(!log.contains("far@") && !log.contains("app@") && !log.contains("mariadb.sys"), "{log}");
-    ensure!(!local.process.log_tail(usize::MAX).contains("restricted by host"));
+    let report = shop.json("cutover shop --dry-run").await?.to_string();
+    let warning = "through dm-proxy open, any host can try these accounts of the source";
+    let named = report.split_once(warning).and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
+    ensure!(["masked@127.0.0.0/255.0.0.0", "near@127.0.%", "root@"].iter().all(|it| named.contains(it)), "{report}");
+    ensure!(!named.contains("far@") && !named.contains("app@") && !named.contains("mariadb.sys"), "{report}");
+    ensure!(open.log_tail(usize::MAX).contains("firewall") && !local.process.log_tail(usize::MAX).contains("firewall"));
     let found = Command::new("grep").args(["-rl", PASSWORD]).arg(shop.folder.path()).output().await?;
     ensure!(found.status.code() == Some(1), "{found:?}");
     Ok(())
@@ -64,7 +64,7 @@ async fn masters_and_clients_verify_its_certificates() -> Result<()> {
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &Vec::from_iter(flags.iter().map(String::as_str))).await?;
     let verified = SslOpts::default().with_root_certs(vec![authority.ca().into()]);
     let _session = Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(verified)).await?;
-    // That needs `mysql.user`, and so the masters' key for DM's password.
+    // That needs the account's hash, which the leader reads with DM's encrypted password.
     let report = shop.json("cutover shop --dry-run").await?.to_string();
     ensure!(report.contains("1 of 1 session"), "{report}");
     Ok(())

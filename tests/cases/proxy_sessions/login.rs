@@ -91,7 +91,7 @@ async fn mariadb_decides_and_its_stored_hash_moves_a_session() -> Result<()> {
     let front = Front::new(&server, ServerTls::Preferred(certificates.client()?))?;
     let (_, identity) = front.stay(plain("native")).await?;
     assert!(matches!(front.refusal(&identity, &server).await, Error::PasswordUnknown));
-    front.authenticator.set_native_hashes(of("native", STORED));
+    front.authenticator.add_native_hashes(of("native", STORED));
     front.authenticator.connect(&identity, &front.source).await?;
 
     let curve = ["INSTALL SONAME 'auth_ed25519'", "CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('secret')"];
@@ -123,7 +123,7 @@ async fn mysql_decides_and_a_password_is_learned_with_any_cache() -> Result<()> 
             assert_eq!(seen(&mut conn).await?, ("sha".into(), server.port(), is_tls));
         }
         let front = Front::new(&server, ServerTls::Off)?;
-        front.authenticator.set_native_hashes(of("native", STORED));
+        front.authenticator.add_native_hashes(of("native", STORED));
         changes_user(&front, opts.user(Some("native")), &server, &["sha", "native", "sha"]).await?;
     }
     hostile::client_without_rsa_is_asked_once(&server).await
@@ -138,7 +138,7 @@ async fn plugins_differ_between_mariadb_and_mysql() -> Result<()> {
     mysql.execute_as_root(&[SHA2, NATIVE]).await?;
 
     let front = Front::new(&mariadb, ServerTls::Preferred(certificates.client()?))?;
-    front.authenticator.set_native_hashes([of("sha", STORED), of("native", STORED)].concat());
+    front.authenticator.add_native_hashes([of("sha", STORED), of("native", STORED)].concat());
     assert_eq!(seen(&mut front.moved(plain("native"), &mysql).await?).await?, ("native".into(), mysql.port(), false));
     let (_, identity) = front.stay(plain("sha")).await?;
     assert!(matches!(front.refusal(&identity, &mysql).await, Error::PasswordUnknown));
@@ -162,7 +162,7 @@ async fn both_plugins_move_from_mysql_into_tidb_and_back() -> Result<()> {
     tidb.execute_as_root(&[SHA2, NATIVE]).await?;
     for (from, to) in [(&mysql, &tidb), (&tidb, &mysql)] {
         let front = Front::new(from, ServerTls::Required(certificates.client()?))?;
-        front.authenticator.set_native_hashes(of("native", STORED));
+        front.authenticator.add_native_hashes(of("native", STORED));
         assert_eq!(seen(&mut front.moved(plain("native"), to).await?).await?, ("native".into(), to.port(), false));
         assert_eq!(seen(&mut front.moved(tls("sha"), to).await?).await?, ("sha".into(), to.port(), true));
         // TiDB 8.5 denies a change to a caching_sha2_password account, also without a proxy.

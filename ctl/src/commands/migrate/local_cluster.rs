@@ -40,6 +40,7 @@ use tokio::{
 
 use super::{
     login::{SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV, allowed_passwords},
+    proxy_token::ProxyToken,
     submit::{self, Master},
 };
 use crate::{
@@ -67,8 +68,9 @@ pub(super) struct LocalCluster {
     admin_token: String,
     cluster_token: String,
     passwords: AllowedPasswords,
-    /// The admin's token and the cluster's, once the master has bound its port.
-    token_files: Option<[TokenFile; 2]>,
+    /// The admin's token, once the master has bound its port.
+    token_file: Option<TokenFile>,
+    pub(super) proxy_token: ProxyToken,
     /// In the order of their start.
     children: Vec<Program>,
     _lock: File,
@@ -100,12 +102,13 @@ impl LocalCluster {
         }
         Ok(Self {
             task: task.to_owned(),
+            proxy_token: ProxyToken::new(&directory),
             directory,
             port,
             admin_token: new_token(rand::random()),
             cluster_token: new_token(rand::random()),
             passwords: allowed_passwords(migration),
-            token_files: None,
+            token_file: None,
             children: Vec::new(),
             _lock: lock,
         })
@@ -128,12 +131,6 @@ impl LocalCluster {
         &self.directory
     }
 
-    /// The `--token-file` of a dm-proxy, which is started in any directory.
-    pub(super) fn cluster_token_path(&self) -> PathBuf {
-        let path = self.directory.join("cluster-token");
-        std::path::absolute(&path).unwrap_or(path)
-    }
-
     /// Whether a master has run in this directory before.
     pub(super) fn has_run(&self) -> bool {
         self.directory.join(OWNER_FILE).exists()
@@ -141,8 +138,7 @@ impl LocalCluster {
 
     /// Whether the master has bound its port, and is still running.
     pub(super) fn is_ready(&mut self) -> bool {
-        self.token_files.is_some()
-            && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
+        self.token_file.is_some() && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
     }
 
     /// Returns when the master accepts requests.
@@ -158,8 +154,9 @@ impl LocalCluster {
         self.spawn("dm-master", &flags)?;
         // Somebody else may have taken the port since it was checked, and must not receive the token.
         self.wait_until(async || ready.exists().then_some(())).await?;
-        let for_proxies = TokenFile::create(self.cluster_token_path(), &self.cluster_token);
-        self.token_files = Some([self.share_token()?, for_proxies.context("write to the state directory")?]);
+        self.token_file = Some(self.share_token()?);
+        // An unfinished cutover may be waiting for the proxies of an earlier run.
+        self.proxy_token.share().context("write to the state directory")?;
         self.wait_until(async || {
             let mut master = connect(globals).await.ok()?;
             submit::task_names(&mut master).await.is_some().then_some(master)

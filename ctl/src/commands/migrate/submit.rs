@@ -163,7 +163,7 @@ async fn operate_sources(master: &mut Master, op: SourceOp, config: Vec<String>)
     accepted(response.result, &response.msg)
 }
 
-fn accepted(result: bool, msg: &str) -> Result<()> {
+pub(super) fn accepted(result: bool, msg: &str) -> Result<()> {
     ensure!(result, "{}", view::error::render(msg));
     Ok(())
 }

@@ -34,7 +34,11 @@ impl MigrationRun {
     pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
         let (mut name, dmctl) = (self.migration.name.clone(), self.globals.dmctl());
         let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
-        progress.proxy_hint = proxy_command::hint(&self.migration, &self.globals, self.local.as_ref());
+        // The migration needs no proxy, so it goes on without a token for one.
+        match proxy_command::hint(&self.migration, &self.globals, self.local.as_mut(), &mut master).await {
+            Ok(hint) => progress.proxy_hint = hint,
+            Err(error) => self.screen.print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
+        }
         let mut news = CutoverNews::default();
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;

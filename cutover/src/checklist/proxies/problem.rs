@@ -15,6 +15,10 @@ pub(super) enum ProxyProblem {
     Renamed { tables: String },
     #[error("`--block external` would let clients that bypass dm-proxy write to the former source")]
     Unblocked,
+    #[error(
+        "through dm-proxy {proxies}, any host can try these accounts of {server}, which are restricted by host: {accounts}"
+    )]
+    Exposed { proxies: String, server: &'static str, accounts: String },
     #[error("{sessions} {obstacle}")]
     Sessions { obstacle: Obstacle, sessions: String },
 }
@@ -80,6 +84,7 @@ impl Coded for ProxyProblem {
                 "Point the application at the source again, and stop the proxies. Then move the traffic with `--switch-command`.",
             ),
             Self::Unblocked => (61921, "Omit `--block`. The sessions of the proxies do not notice the block."),
+            Self::Exposed { .. } => (61930, "Protect the proxy's port with a firewall, or let it listen on loopback."),
             Self::Sessions { obstacle, .. } => obstacle.code(),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -2,6 +2,7 @@
 {{- define "dm.pod" -}}
 {{- $all := .root.Values }}
 {{- $values := get $all .role }}
+{{- $isMember := ne .role "proxy" }}
 {{- $secrets := dict
   "config" (printf "%s-%s-config" (include "dm.name" .root) .role)
   "tls" (get $all.tls (printf "%sSecret" .role))
@@ -52,16 +53,18 @@ spec:
         - --ssl-cert=/etc/dm/tls/tls.crt
         - --ssl-key=/etc/dm/tls/tls.key
         {{- end }}
+        {{- if $isMember }}
         {{- with prepend $all.extraPasswordPaths (empty $secrets.passwords | ternary "" "/etc/dm/passwords") | compact }}
         - --allowed-password-paths={{ join "," . }}
+        {{- end }}
         {{- end }}
       workingDir: /var/lib/dm
       env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
-        {{- with $all.clusterTokenSecret }}
+        {{- if and $isMember $all.clusterTokenSecret }}
         - name: DM_CLUSTER_TOKEN
-          valueFrom: {secretKeyRef: {name: {{ quote . }}, key: token}}
+          valueFrom: {secretKeyRef: {name: {{ quote $all.clusterTokenSecret }}, key: token}}
         {{- end }}
         {{- with concat (.own.env | default list) $values.extraEnv }}
         {{- toYaml . | nindent 8 }}

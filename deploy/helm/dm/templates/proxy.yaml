@@ -5,6 +5,9 @@ args:
   - --listen=0.0.0.0:6033
   - --status-addr=:8273
   - --master-addr={{ include "dm.masterAddresses" . }}
+  {{- if $values.tokenSecret }}
+  - --token-file=/etc/dm/token/token
+  {{- end }}
   {{- if $values.accountsSecret }}
   - --password-file=/etc/dm/accounts/passwords
   {{- end }}
@@ -20,7 +23,8 @@ ports:
   - {name: status, containerPort: 8273}
 secrets:
   config: ""
-  tls: {{ quote .Values.tls.workerSecret }}
+  passwords: ""
+  token: {{ quote $values.tokenSecret }}
   accounts: {{ quote $values.accountsSecret }}
   listen-tls: {{ quote $values.listenTlsSecret }}
 volumes:
@@ -31,6 +35,12 @@ lifecycle:
 {{- end }}
 
 {{- if .Values.proxy.task }}
+{{- if and .Values.tls.masterSecret (not .Values.tls.proxySecret) }}
+{{- fail "set tls.proxySecret to a certificate that only the proxies use" }}
+{{- end }}
+{{- if and .Values.adminTokenSecret (not .Values.proxy.tokenSecret) (not .Values.tls.proxySecret) }}
+{{- fail "set proxy.tokenSecret to a token from: dmctl access create-token NAME --role proxy --task TASK" }}
+{{- end }}
 {{- $proxy := dict "root" . "role" "proxy" "own" (include "dm.proxy" . | fromYaml) }}
 apiVersion: v1
 kind: Service

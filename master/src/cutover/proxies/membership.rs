@@ -1,14 +1,15 @@
-//! Attaches a proxy to the route of its task.
+//! Attaches a proxy to the route of its task, and tells it how to reach the servers. It never gets DM's own login.
 
+use dm_config::{SourceConfig, TaskConfig, db::DbConfig};
 use dm_cutover::Failure;
 use dm_cutover_machine::Options;
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::TaskName;
-use dm_proto::proxy::{Hello, Rejected, Welcome};
+use dm_proto::proxy::{Hello, Rejected, Server, Verification, Welcome};
 use dm_state::{
     Command, Rejection, State,
     command::AttachProxy,
-    record::{Direction, Proxy},
+    record::{Direction, Proxy, Route},
 };
 use tokio::sync::watch;
 
@@ -48,6 +49,16 @@ pub(super) async fn attach(
     if !is_new && hello.cluster_id != cluster_id {
         return Err(bad("ID of this cluster", &hello.cluster_id));
     }
+    // Streams and goodbyes are identified by the UUID alone, so it could be used against another task's proxy.
+    let is_foreign = |route: &&Route| route.task != task && route.opposite != task;
+    if state
+        .routes()
+        .filter(is_foreign)
+        .flat_map(|route| &route.proxies)
+        .any(|it| it.instance_uuid == proxy.instance_uuid)
+    {
+        return Err(bad("UUID", &hello.instance_uuid));
+    }
     let others = attached(&state, &task);
     if is_new && others.iter().any(|it| proxy.succeeds(it) && leading.proxies.hears(it)) {
         return Err(rejected(Error::ProxyRuns { name: proxy.name }));
@@ -60,23 +71,45 @@ pub(super) async fn attach(
 
     let state = leading.cluster.local();
     let route = state.route(&task).ok_or_else(|| rejected(Error::LeadershipLost))?;
-    let key = context.secret_key.as_ref();
-    let welcome = Welcome {
-        cluster_id,
-        master_addrs: context.cluster.client_addresses(),
-        source_yaml: route.servers.files.source_file.as_str().to_owned(),
-        task_yaml: route.servers.files.task_file.as_str().to_owned(),
-        reversed: route.servers.task != route.task,
-        secret_key: key.filter(|_| context.is_encrypted).map(|key| key.as_bytes().to_vec().into()).unwrap_or_default(),
-        secret_key_kept: key.is_some() && !context.is_encrypted,
-    };
-    Ok((task, proxy, welcome))
+    let [source, target] = databases(context, route).map_err(rejected)?.map(|database| Some(server(database)));
+    Ok((task, proxy, Welcome { cluster_id, master_addrs: context.cluster.client_addresses(), source, target }))
+}
+
+/// The source and the target of the route's first task.
+fn databases(context: &Context, route: &Route) -> Result<[DbConfig; 2], Error> {
+    let (files, key) = (&route.servers.files, context.secret_key.as_ref());
+    let from = SourceConfig::parse(files.source_file.as_str())?.0.database(key)?;
+    let to = TaskConfig::parse(files.task_file.as_str())?.0.target_database(key)?;
+    Ok(if route.servers.task == route.task { [from, to] } else { [to, from] })
+}
+
+fn server(database: DbConfig) -> Server {
+    let address = database.address();
+    let tls = database.tls.map(|tls| Verification {
+        ca_pem: tls.ca_pem.map(|pem| certificates(&pem).into()),
+        cert_allowed_cn: tls.cert_allowed_cn,
+        verify_identity: tls.verify_identity,
+        skip_verify: tls.skip_verify,
+    });
+    Server { address, tls }
+}
+
+/// Only the certificates of a PEM file. `ssl-ca` may name a bundle that also contains a private key.
+fn certificates(pem: &[u8]) -> String {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----\n";
+    let text = String::from_utf8_lossy(pem);
+    let bodies = text.split(BEGIN).skip(1).filter_map(|rest| rest.split("-----").next());
+    bodies.flat_map(|body| [BEGIN, body, END]).collect()
 }
 
 pub(super) fn rejected(error: Error) -> Rejected {
     let permanent = matches!(
         error,
-        Error::BadArgument { .. } | Error::NoTarget { .. } | Error::Rejected(Rejection::TaskUnknown { .. })
+        Error::BadArgument { .. }
+            | Error::Denied(_)
+            | Error::NoTarget { .. }
+            | Error::Rejected(Rejection::TaskUnknown { .. })
     );
     Rejected { message: error.text(), permanent, ..Rejected::default() }
 }
@@ -98,9 +131,32 @@ fn servers(context: &Context, state: &State, tasks: [&TaskName; 2]) -> Result<Op
         run::migration(context, task, &files, Options::default(), watch::Sender::default()).map_err(rejected)?.target;
     let [files] = <[_; 1]>::try_from(files)
         .map_err(|all| refused(DriverProblem::SeveralSources { task: task.to_string(), n_sources: all.len() }))?;
-    let source = dm_config::SourceConfig::parse(files.source_file.as_str()).and_then(|it| it.0.database(None));
+    let source = SourceConfig::parse(files.source_file.as_str()).and_then(|it| it.0.database(None));
     if target.has_several_addresses() || source.is_ok_and(|it| it.has_several_addresses()) {
         return Err(refused(DriverProblem::SeveralAddresses { task: task.to_string() }));
     }
     Ok(Some(Direction { task: task.clone(), files, target_address: target.address() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_config::db::{PrivateKey, TlsConfig};
+
+    use super::*;
+
+    #[test]
+    fn a_proxy_gets_the_authorities_of_a_bundle_and_no_key() {
+        let block = |kind: &str, body: &str| format!("-----BEGIN {kind}-----\n{body}\n-----END {kind}-----\n");
+        let [first, key, second] = [block("CERTIFICATE", "AA"), block("PRIVATE KEY", "BB"), block("CERTIFICATE", "CC")];
+        let tls = TlsConfig {
+            ca_pem: Some(format!("{key}{first}{key}{second}").into()),
+            key_pem: Some(PrivateKey(key.into())),
+            verify_identity: true,
+            ..TlsConfig::default()
+        };
+        let sent = server(DbConfig { host: "db".into(), port: 7, tls: Some(tls), ..DbConfig::default() });
+        let ca_pem = Some(format!("{first}{second}").into());
+        let expected = Verification { ca_pem, verify_identity: true, ..Verification::default() };
+        assert_eq!(sent, Server { address: "db:7".into(), tls: Some(expected) });
+    }
 }

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dm_access::audit::Outcome;
 use dm_model::TaskName;
 use dm_proto::proxy::{
-    Answer, ProxyMessage, Question, Rejected, Report, leader_message::Body as Down, proxy_message::Body as Up,
+    Answer, Hello, ProxyMessage, Question, Rejected, Report, leader_message::Body as Down, proxy_message::Body as Up,
 };
 use dm_proxy_gate::Status;
 use dm_state::{Command, command::DetachProxies, record::Proxy};
@@ -18,6 +19,7 @@ use tracing::info;
 
 use super::{json, membership};
 use crate::{
+    authorization::Caller,
     context::Context,
     error::Error,
     leader_state::{
@@ -31,8 +33,15 @@ pub(crate) const OUTBOX: usize = 256;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Serves a stream until it ends, or this master no longer leads.
-pub(crate) async fn serve(context: Context, mut inbox: Streaming<ProxyMessage>, outbox: mpsc::Sender<Down>) {
+/// Serves a stream until it ends, the caller's rule is revoked, or this master no longer leads. `audit` is called when the
+/// proxy has attached, or was denied its task.
+pub(crate) async fn serve(
+    context: &Context,
+    caller: &Caller,
+    mut inbox: Streaming<ProxyMessage>,
+    outbox: mpsc::Sender<Down>,
+    audit: impl FnOnce(&Hello, Outcome),
+) {
     let Ok(Ok(Some(ProxyMessage { body: Some(Up::Hello(hello)) }))) = timeout(SILENCE, inbox.message()).await else {
         return;
     };
@@ -44,16 +53,26 @@ pub(crate) async fn serve(context: Context, mut inbox: Streaming<ProxyMessage>, 
     let Some(leading) = context.leading.borrow().clone() else {
         return reject(membership::rejected(Error::LeadershipLost));
     };
-    let (task, proxy, welcome) = match membership::attach(&context, &leading, &hello).await {
+    // This comes first, so that the answer does not reveal whether another task exists.
+    let authorize = || caller.require_proxy(context, &hello.task);
+    if let Err(denial) = authorize() {
+        audit(&hello, Outcome::Denied);
+        return reject(membership::rejected(denial));
+    }
+    let (task, proxy, welcome) = match membership::attach(context, &leading, &hello).await {
         Ok(attached) => attached,
         Err(rejected) => return reject(rejected),
     };
+    audit(&hello, Outcome::Done);
     let _gone = outbox.try_send(Down::Welcome(welcome));
     info!(%task, proxy = proxy.name, addr = proxy.address, "proxy attached");
-    leading.cancel.run_until_cancelled(converse(&leading, &task, &proxy, hello.version, inbox, &outbox)).await;
+    let conversation = converse(&leading, &task, &proxy, hello.version.clone(), inbox, &outbox, &authorize);
+    leading.cancel.run_until_cancelled(conversation).await;
     leading.proxies.0.send_modify(|all| all.retain(|_, link| !link.questions.is_closed()));
     // A stream that just ends confirms a goodbye.
-    if attached(&leading.cluster.local(), &task).contains(&proxy) {
+    if let Err(denial) = authorize() {
+        reject(membership::rejected(denial));
+    } else if attached(&leading.cluster.local(), &task).contains(&proxy) {
         reject(Rejected { message: "it has ended the stream".to_owned(), ..Rejected::default() });
     }
     info!(%task, proxy = proxy.name, "proxy's stream ended");
@@ -67,6 +86,7 @@ async fn converse(
     version: String,
     mut inbox: Streaming<ProxyMessage>,
     outbox: &mpsc::Sender<Down>,
+    authorize: &(impl Fn() -> Result<(), Error> + Sync),
 ) -> Option<()> {
     let ((questions, mut asked), links) = (mpsc::channel(1), &leading.proxies.0);
     let own = questions.downgrade();
@@ -78,6 +98,8 @@ async fn converse(
     let (mut sent, mut heard_at, mut last_id, mut question) = (None, Instant::now(), 0, None);
     let mut open: BTreeMap<u64, oneshot::Sender<_>> = BTreeMap::new();
     loop {
+        // Every log entry wakes this loop, so a revocation ends the stream at once.
+        authorize().ok()?;
         let state = leading.cluster.local();
         let directive = state.route(task).filter(|route| route.proxies.contains(proxy))?.directive(&state);
         if sent.replace(directive) != Some(directive) {

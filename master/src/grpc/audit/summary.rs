@@ -21,6 +21,7 @@ const FLAGS: &[&str] = &[
     "table",
     "type",
     "role",
+    "proxyTask",
     "mode",
     "budget",
     "settings",
@@ -46,6 +47,7 @@ const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
     ("", "quietMs", "quiet-time"),
     ("", "replaceOwner", "owner"),
     ("", "workerName", "worker"),
+    ("change_access", "proxyTask", "task"),
     ("offline_member", "name", "name"),
     ("operate_cutover", "command", "done"),
     ("operate_relay", "source", "source"),
@@ -143,7 +145,7 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
                 option(key, limit)
             })),
             name => {
-                if name.starts_with("task") || (name == "name" && method.ends_with("_task")) {
+                if name.starts_with("task") || name == "proxyTask" || (name == "name" && method.ends_with("_task")) {
                     task.clone_from(&text);
                 } else if let ("ID", Some((owner, _))) = (name, text.split_once("-`")) {
                     owner.clone_into(&mut task);

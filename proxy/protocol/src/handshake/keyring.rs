@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::handshake::{CapabilityFlags, HandshakeResponse, Proof, Secret};
+use crate::handshake::{CapabilityFlags, HandshakeResponse, Plugin, Proof, Secret, secret::decode_native_hash};
 
 /// Limit of each list that logins add to. The oldest entry is dropped; open sessions keep their secrets.
 const MAX_ENTRIES: usize = 4096;
@@ -14,7 +14,9 @@ const MAX_ENTRIES: usize = 4096;
 pub struct Keyring {
     configured: Vec<(Vec<u8>, Secret)>,
     learned: VecDeque<(Vec<u8>, Secret)>,
-    stored_hashes: Vec<(Vec<u8>, Vec<u8>)>,
+    stored_hashes: VecDeque<(Vec<u8>, Vec<u8>)>,
+    /// For each user name, the newest `mysql_native_password` login whose secret was unknown.
+    unknown: VecDeque<(Vec<u8>, Proof)>,
     /// The capabilities distinguish the drivers that share an account.
     declined: VecDeque<(Vec<u8>, CapabilityFlags)>,
 }
@@ -26,10 +28,27 @@ impl Keyring {
             passwords.into_iter().map(|(user, text)| (user.into(), Secret::Password(text.into()))).collect();
     }
 
-    /// Replaces the `(user, authentication_string)` pairs of `mysql.user`. Skips the formats of other plugins.
-    pub fn set_native_hashes(&mut self, hashes: Vec<(String, String)>) {
-        let parse = |(user, hash): (String, String)| Some((user.into(), hex::decode(hash.strip_prefix('*')?).ok()?));
-        self.stored_hashes = hashes.into_iter().filter_map(parse).collect();
+    /// Adds `(user, authentication_string)` pairs of `mysql.user`. Skips the formats of other plugins.
+    pub fn add_native_hashes(&mut self, hashes: Vec<(String, String)>) {
+        for (user, hash) in hashes {
+            if let Some(stored) = decode_native_hash(&hash) {
+                remember(&mut self.stored_hashes, (user.into(), stored));
+            }
+        }
+    }
+
+    /// Records a login that a server has accepted, and whose secret is unknown. It outlives its session, because the next
+    /// short session of that account will need the hash.
+    pub fn note_unknown(&mut self, user: &[u8], proof: &Proof) {
+        if proof.plugin == Plugin::Native {
+            self.unknown.retain(|(name, _)| name != user);
+            remember(&mut self.unknown, (user.to_vec(), proof.clone()));
+        }
+    }
+
+    /// The [noted](Self::note_unknown) logins whose secret is still unknown, at most one for each user name.
+    pub fn unknown_logins(&self) -> Vec<(Vec<u8>, Proof)> {
+        self.unknown.iter().filter(|(user, proof)| self.find(user, proof).is_none()).cloned().collect()
     }
 
     /// Remembers a password that a server has accepted.

@@ -87,6 +87,12 @@ impl Proof {
         secret.answer(&self.plugin, &self.nonce).is_some_and(|expected| expected == answer)
     }
 
+    /// Whether the client computed its answer from the password whose `mysql_native_password` hash, as in `mysql.user`,
+    /// is `hash`.
+    pub fn is_of_native_hash(&self, hash: &str) -> bool {
+        decode_native_hash(hash).is_some_and(|stored| self.first_hash(&stored).is_some())
+    }
+
     /// Recovers `SHA1(password)` as the server does, from `stored`, which is `SHA1(SHA1(password))`.
     pub(crate) fn first_hash(&self, stored: &[u8]) -> Option<Secret> {
         let hash = xor(&self.answer, &Sha1::digest([&self.nonce, stored].concat()));
@@ -112,6 +118,11 @@ impl Secret {
             (Self::FirstHash(_), Plugin::CachingSha2 | Plugin::Ed25519) | (_, Plugin::Other(_)) => return None,
         })
     }
+}
+
+/// `None` for the formats of other plugins.
+pub(super) fn decode_native_hash(hash: &str) -> Option<Vec<u8>> {
+    hex::decode(hash.strip_prefix('*')?).ok()
 }
 
 /// `bytes` XOR the repeated `mask`.

@@ -39,7 +39,7 @@ fn client_cannot_claim_what_was_not_offered() {
 fn session_gets_only_the_secret_that_it_proved() {
     let mut keyring = Keyring::default();
     keyring.set_passwords(vec![("root".into(), "secret".into())]);
-    keyring.set_native_hashes(vec![("root".into(), STORED.into())]);
+    keyring.add_native_hashes(vec![("root".into(), STORED.into())]);
     for plugin in [Plugin::Native, Plugin::CachingSha2, Plugin::Ed25519] {
         let find = |user: &[u8], password| keyring.find(user, &proof(plugin.clone(), password));
         assert_eq!(find(b"root", "secret"), Some(Secret::Password("secret".into())));
@@ -54,12 +54,24 @@ fn session_gets_only_the_secret_that_it_proved() {
 #[test]
 fn stored_hash_and_one_answer_give_all_native_answers() {
     let mut keyring = Keyring::default();
-    keyring.set_native_hashes(["$A$005$", "*", STORED].map(|hash| ("app".into(), hash.into())).into());
+    keyring.add_native_hashes(["$A$005$", "*", STORED].map(|hash| ("app".into(), hash.into())).into());
     let hash = keyring.find(b"app", &proof(Plugin::Native, "secret")).unwrap();
     let password = Secret::Password("secret".into());
     assert_eq!(hash.answer(&Plugin::Native, &[9; 20]), password.answer(&Plugin::Native, &[9; 20]));
     assert_eq!(hash.answer(&Plugin::CachingSha2, &[9; 20]), None);
     assert_eq!(format!("{hash:?} {password:?}"), "Secret { .. } Secret { .. }");
+}
+
+#[test]
+fn the_newest_native_login_of_a_user_is_shown_until_its_hash_is_known() {
+    let mut keyring = Keyring::default();
+    for (plugin, password) in [(Plugin::Native, "old"), (Plugin::Native, "secret"), (Plugin::Ed25519, "secret")] {
+        keyring.note_unknown(b"app", &proof(plugin, password));
+    }
+    assert_eq!(keyring.unknown_logins(), [(b"app".to_vec(), proof(Plugin::Native, "secret"))]);
+    keyring.add_native_hashes(vec![("app".into(), STORED.into())]);
+    keyring.add_native_hashes(Vec::new());
+    assert!(keyring.unknown_logins().is_empty());
 }
 
 proptest! {

@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, HandshakeResponse, Secret};
+use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, HandshakeResponse, Proof, Secret};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -46,9 +46,14 @@ impl Authenticator {
         self.0.keys.keyring().set_passwords(passwords);
     }
 
-    /// Replaces the `(user, authentication_string)` pairs of `mysql.user`. Applies to open sessions too.
-    pub fn set_native_hashes(&self, hashes: Vec<(String, String)>) {
-        self.0.keys.keyring().set_native_hashes(hashes);
+    /// Adds `(user, authentication_string)` pairs of `mysql.user`. Applies to open sessions too.
+    pub fn add_native_hashes(&self, hashes: Vec<(String, String)>) {
+        self.0.keys.keyring().add_native_hashes(hashes);
+    }
+
+    /// For each user name, the newest `mysql_native_password` login that cannot be repeated without the account's hash.
+    pub fn unknown_logins(&self) -> Vec<(Vec<u8>, Proof)> {
+        self.0.keys.keyring().unknown_logins()
     }
 
     /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client

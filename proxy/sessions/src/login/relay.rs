@@ -66,8 +66,12 @@ impl Relay<'_> {
                     if let Some(secret) = &revealed {
                         self.keys.keyring().learn(&self.login.user, secret.clone());
                     }
+                    let secret = revealed.or_else(|| self.known());
+                    if secret.is_none() {
+                        self.keys.keyring().note_unknown(&self.login.user, &self.login.proof);
+                    }
                     self.client.write(&packet).await?;
-                    return Ok((revealed.or_else(|| self.known()), status));
+                    return Ok((secret, status));
                 }
             }
         }

@@ -1,0 +1,61 @@
+//! Decides which `mysql_native_password` hashes a proxy gets (ADR 99).
+//!
+//! With a hash and one login, a proxy can log in as that account. It gets the hash only for a login that it shows, so it
+//! cannot obtain an account that has never used it. Verifying a login also confirms a guessed password. So only the leader
+//! begins this exchange, during a dry run or a cutover, and it verifies one login for each user name.
+
+use std::collections::BTreeMap;
+
+use dm_proto::proxy::{LoginsRequest, NativeHash, NativeLogin, answer, question};
+use dm_proxy_protocol::handshake::{Plugin, Proof};
+use dm_state::record::Proxy;
+
+use crate::leader_state::LeaderState;
+
+/// The logins that `proxy` cannot repeat, or why it has not answered.
+pub(super) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<NativeLogin>, String> {
+    match leading.proxies.ask(proxy, question::Body::Logins(LoginsRequest {})).await {
+        answer::Body::Logins(shown) => Ok(shown.logins),
+        answer::Body::Error(reason) => Err(reason),
+        answer::Body::Census(_) | answer::Body::Workload(_) => Err("it has sent no logins".to_owned()),
+    }
+}
+
+/// Those of `hashes`, which are pairs of user name and hash, from whose password one of `logins` was computed.
+pub(super) fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash> {
+    let by_user: BTreeMap<&[u8], &NativeLogin> = logins.iter().map(|login| (&login.user[..], login)).collect();
+    let proof = |login: &NativeLogin| Proof {
+        plugin: Plugin::Native,
+        nonce: login.nonce.to_vec(),
+        answer: login.answer.to_vec(),
+    };
+    hashes
+        .iter()
+        .filter(|(user, hash)| by_user.get(user.as_bytes()).is_some_and(|login| proof(login).is_of_native_hash(hash)))
+        .map(|(user, hash)| NativeHash { user: user.clone(), hash: hash.clone() })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proxy_protocol::handshake::Secret;
+
+    use super::*;
+
+    /// `PASSWORD('secret')`.
+    const HASH: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
+
+    fn login(user: &str, password: &str) -> NativeLogin {
+        let answer = Secret::Password(password.into()).answer(&Plugin::Native, &[7; 20]).unwrap();
+        NativeLogin { user: user.to_owned().into(), nonce: vec![7; 20].into(), answer: answer.into() }
+    }
+
+    #[test]
+    fn a_hash_needs_a_login_of_its_user_and_each_user_has_one_attempt() {
+        let hashes = ["app", "report"].map(|user| (user.to_owned(), HASH.to_owned()));
+        let users = |logins: &[NativeLogin]| Vec::from_iter(proven(&hashes, logins).into_iter().map(|hash| hash.user));
+        assert_eq!(users(&[login("app", "secret"), login("root", "secret")]), ["app"]);
+        assert!(users(&[login("app", "wrong"), login("report", "")]).is_empty());
+        assert!(users(&[login("app", "first"), login("app", "secret"), login("app", "last")]).is_empty());
+    }
+}
