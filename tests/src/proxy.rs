@@ -21,6 +21,7 @@ pub struct Proxy {
     pub process: Process,
     /// The address of the probes and metrics.
     pub status_addr: String,
+    program: String,
     args: Vec<String>,
 }
 
@@ -30,13 +31,27 @@ impl Proxy {
     /// # Errors
     /// It does not get ready; the text has its log.
     pub async fn start(cluster: &Cluster, task: &str, name: &str, flags: &[&str]) -> Result<Self> {
+        Self::start_program("dm-proxy", cluster, task, name, flags).await
+    }
+
+    /// Like [`Proxy::start`], with the absolute path of another version.
+    ///
+    /// # Errors
+    /// As `start`.
+    pub async fn start_program(
+        program: &str,
+        cluster: &Cluster,
+        task: &str,
+        name: &str,
+        flags: &[&str],
+    ) -> Result<Self> {
         let (port, status_addr) = (free_port()?, format!("127.0.0.1:{}", free_port()?));
         let (masters, listen) = (cluster.master_addrs().join(","), port.to_string());
         let own = ["--master-addr", &masters, "--task", task, "--name", name, "--listen", &listen];
         let all = [&own[..], &["--status-addr", &status_addr], flags].concat();
         let args: Vec<_> = all.into_iter().map(str::to_owned).collect();
-        let process = Process::start(cluster.folder(), name, "dm-proxy", &args, &[])?;
-        let proxy = Self { port, process, status_addr, args };
+        let process = Process::start(cluster.folder(), name, program, &args, &[])?;
+        let proxy = Self { port, process, status_addr, program: program.to_owned(), args };
         proxy.wait_for("/readyz", "ok\n").await?;
         Ok(proxy)
     }
@@ -48,7 +63,7 @@ impl Proxy {
     pub fn restart(&mut self) -> Result<()> {
         self.process.kill()?;
         let folder = self.process.log.parent().context("the log is in no folder")?;
-        self.process = Process::start(folder, &self.process.name, "dm-proxy", &self.args, &[])?;
+        self.process = Process::start(folder, &self.process.name, &self.program, &self.args, &[])?;
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use std::{io::Write, time::Duration};
 
 use anyhow::Result;
 
+pub(super) use self::contest::baseline;
 pub use self::distance::Distance;
 use self::{contest::Contest, servers::Servers};
 use super::{Options, measurements::Verdicts};

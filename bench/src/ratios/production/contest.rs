@@ -13,7 +13,7 @@ use crate::ratios::{
 };
 
 /// The `dm-bench` of the earlier version.
-pub(super) fn baseline() -> Option<PathBuf> {
+pub(in crate::ratios) fn baseline() -> Option<PathBuf> {
     env::var_os("BASELINE").map(PathBuf::from)
 }
 

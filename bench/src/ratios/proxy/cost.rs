@@ -1,10 +1,13 @@
 //! The throughput of dm-proxy beside HAProxy in TCP mode, and its memory. Both proxies have their default settings.
+//!
+//! `BASELINE` adds a contender: the `dm-proxy` in the folder of the earlier version's `dm-bench`.
 
 use std::{io::Write, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     process::{Process, free_port},
+    proxy::Proxy,
     wait,
 };
 use mysql_async::prelude::Queryable;
@@ -15,6 +18,7 @@ use crate::ratios::{
     Options,
     measurements::{Goal, Series, Verdicts},
     process::{cpu_seconds_during, forget_peak, peak_mb, want_programs},
+    production::baseline,
 };
 
 const HAPROXY: &str = "/usr/sbin/haproxy";
@@ -94,29 +98,45 @@ async fn throughput(
     let haproxy = Process::start(folder, "haproxy", HAPROXY, &["-f", "haproxy.cfg"].map(str::to_owned), &[])?;
     let listens = || async { Ok(Some(TcpStream::connect(("127.0.0.1", port)).await?)) };
     wait::until("HAProxy", Duration::from_secs(60), listens).await.with_context(|| haproxy.log_tail(20))?;
-    let contenders = [(&deployment.proxy.process, deployment.proxy.port), (&haproxy, port)];
+    let earlier = start_baseline(deployment).await?;
+    let ours = &deployment.proxy;
+    let mut contenders =
+        vec![("dm-proxy", &ours.process, ours.port, Goal::None), ("HAProxy", &haproxy, port, Goal::AtLeast(0.85))];
+    contenders.extend(earlier.iter().map(|it| ("earlier version", &it.process, it.port, Goal::None)));
     let seconds = if options.quick { 1 } else { 3 };
     for (what, arguments) in WORKLOADS {
         let arguments = format!("{arguments} --time={seconds} run");
-        let (mut ratios, mut results) = (Series::default(), <[(Series, Series); 2]>::default());
+        // The rates, the CPU time of a query, and our rate over each rate
+        let mut results = vec![<[Series; 3]>::default(); contenders.len()];
         for round in 0..options.n_rounds() {
-            let mut n_queries = [0.0; 2];
-            for idx in [round % 2, 1 - round % 2] {
-                let ((process, port), (rates, cpu_us)) = (contenders[idx], &mut results[idx]);
+            let mut n_queries = vec![0.0_f64; contenders.len()];
+            for idx in (0..contenders.len()).map(|turn| (turn + round) % contenders.len()) {
+                let ((_, process, port, _), [rates, cpu_us, _]) = (contenders[idx], &mut results[idx]);
                 let (report, [cpu]) = cpu_seconds_during([process.pid()], Box::pin(sysbench(port, &arguments))).await?;
                 let events = report.lines().find_map(|line| line.trim().strip_prefix("total number of events:"));
                 n_queries[idx] = events.context("sysbench has reported no events")?.trim().parse()?;
                 rates.push(n_queries[idx] / f64::from(seconds));
                 cpu_us.push(cpu * 1e6 / n_queries[idx]);
             }
-            ratios.push(n_queries[0] / n_queries[1]);
+            for ([_, _, ratios], theirs) in results.iter_mut().zip(&n_queries) {
+                ratios.push(n_queries[0] / theirs);
+            }
         }
-        for (name, (rates, cpu_us)) in ["dm-proxy", "HAProxy"].into_iter().zip(results) {
+        for ((name, ..), [rates, cpu_us, _]) in contenders.iter().zip(&results) {
             writeln!(out, "  {what}, {name}: {} queries/s, {} µs of CPU each", rates.text(0), cpu_us.text(1))?;
         }
-        verdicts.add(format!("dm-proxy ÷ HAProxy: {what}"), Goal::AtLeast(0.85), "×", ratios);
+        for ((name, _, _, goal), [_, _, ratios]) in contenders.iter().zip(results).skip(1) {
+            verdicts.add(format!("dm-proxy ÷ {name}: {what}"), *goal, "×", ratios);
+        }
     }
     Ok(())
+}
+
+/// A second proxy for the task, of the earlier version.
+async fn start_baseline(deployment: &Deployment) -> Result<Option<Proxy>> {
+    let Some(bench) = baseline() else { return Ok(None) };
+    let program = std::path::absolute(bench.with_file_name("dm-proxy"))?.display().to_string();
+    Proxy::start_program(&program, &deployment.cluster, "app", "earlier", &[]).await.map(Some)
 }
 
 /// Returns its report.
