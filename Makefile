@@ -12,6 +12,9 @@ DM_GIT_COMMIT := $(shell test -e .git && git describe --always --dirty --abbrev=
 endif
 export DM_GIT_COMMIT
 BIN := $(CARGO_TARGET_DIR)/debug
+# Optimised programs with the RocksDB of the cache. That brings its own LZ4, so --config replaces the build script that would compile another.
+BUILD_OPTIMISED = CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release \
+	--config "target.$$(rustc --print host-tuple).lz4.rustc-link-lib=[]" -p dm-master -p dm-worker -p dm-proxy -p dmctl
 
 .PHONY: monitoring package package-test
 .PHONY: demo jepsen test test-all test-ci verify deny fix bench bench-ha release fuzz setup build sim matrix soak
@@ -188,7 +191,7 @@ fuzz: setup
 # that RocksDB is the library in the cache.
 ## Measure: Measure the copy, replication and the proxy
 bench: setup
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
+	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
 # Draws the production profile's results of the last `make bench`, for the README and the manual.
@@ -203,14 +206,14 @@ bench-chart:
 ## Measure: Compare with the original DM in the folder REAL_DM
 bench-dm: setup
 	$(if $(REAL_DM),,$(error set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM))
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
+	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench original $(BENCH_ARGS)
 
 # How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/reference/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.
 ## Measure: Measure failover times
 bench-ha: setup
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-bench
+	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
 
 # How long the console takes to render 1,000 tasks or 10,000 tables, without optimisation.
@@ -238,7 +241,7 @@ INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))
 install:
 	@mkdir -p "$(INSTALLED)/bin" "$(INSTALLED)/lib/dm"
 	@.ci/setup install
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
+	$(BUILD_OPTIMISED)
 	@deploy/install.sh $(CACHE)/target-release/release "$(INSTALLED)"
 
 ## Develop: Remove what `make install` has installed
