@@ -6,7 +6,7 @@
 //!
 //! A task that reads no binlog keeps its first view for as long as it can.
 //!
-//! The entry points return a `BoxFuture`, so that their code is compiled here, once and for speed (docs/development/build.md).
+//! The entry points return a `BoxFuture`, so that their code is compiled once, here, and not in each crate that awaits them.
 //!
 //! Read in this order: `view`, `plan`, `round`, `copy`, `first_round`. dm-copy-plan has the rules.
 

@@ -110,7 +110,7 @@ fn stable_hash(text: &str) -> u64 {
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
-// The box keeps the loop over all events in this crate, which is optimised for speed.
+// With the box, the loop is compiled once, here, and not in each crate that awaits it.
 pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut relay_error = None;
