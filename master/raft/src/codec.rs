@@ -10,15 +10,12 @@
 //!
 //! `Command::since` is the version that introduced a command, and `COMMAND_VERSION` the newest that this program knows.
 
-mod reader;
-
 use std::{borrow::Cow, io::Read};
 
 use bytes::Bytes;
 use dm_state::{Command, Entry, State, command::COMMAND_VERSION, state::Parts};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use self::reader::read;
 use crate::error::Corrupt;
 
 const SNAPSHOT_FORMAT: u32 = 2;
@@ -101,6 +98,23 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, Corrupt> {
 
 fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
     rmp_serde::encode::write_named(bytes, value).expect("invariant: records have no type that MessagePack lacks");
+}
+
+/// Reads the next value. A part that its type does not know is an error.
+fn read<T: DeserializeOwned>(what: &'static str, bytes: &mut &[u8]) -> Result<T, Corrupt> {
+    let mut unknown = None;
+    let mut note_unknown = |path: serde_ignored::Path<'_>| {
+        unknown.get_or_insert_with(|| path.to_string());
+    };
+    let mut decoder = rmp_serde::Deserializer::new(&mut *bytes);
+    let decoder = serde_ignored::Deserializer::new(&mut decoder, &mut note_unknown);
+    // Without the type erasure, both deserializers are compiled again for each of the state's hundreds of visitors.
+    let value = erased_serde::deserialize(&mut <dyn erased_serde::Deserializer>::erase(decoder))
+        .map_err(|error| Corrupt::Unreadable { what, reason: error.to_string() })?;
+    match unknown {
+        None => Ok(value),
+        Some(field) => Err(Corrupt::Unknown { what, field }),
+    }
 }
 
 /// As [`read`], for the last value: nothing may follow.
