@@ -27,7 +27,7 @@ use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport:
 use crate::{
     api::StateView,
     authorization::{Caller, Rpc},
-    context::Context,
+    context::{Context, admission::Slot},
     error::Error,
     forward::{self, LEADER_WAIT, RequestRoute, marked},
     leader_state::LeaderState,
@@ -70,7 +70,8 @@ pub(crate) async fn nobody_answers(request: axum::extract::Request) -> axum::res
     serve::no_such_path(request.method().clone(), request.uri().clone()).await.into_response()
 }
 
-/// A reading request is answered within a second: after this time, from what this master knows by itself.
+/// How long a reading request tries to reach a leader, before this master answers from what it knows by itself. A leader
+/// that is reachable may take longer.
 const READ_LIMIT: Duration = Duration::from_millis(600);
 
 #[derive(Clone)]
@@ -80,9 +81,11 @@ pub(crate) struct ApiService {
 
 /// The result of looking for a state.
 enum StateLookup<T> {
-    View(StateView),
+    /// This master leads, and has admitted the request.
+    View(StateView, Slot),
     /// The leader has answered.
     Answer(Result<Response<T>, Status>),
+    Unreachable,
 }
 
 pub(crate) fn check_size(request: &impl Message) -> Result<(), Status> {
@@ -125,6 +128,15 @@ impl ApiService {
         match leading.read().await {
             Ok(state) => StateView::Fresh { state, leading },
             Err(_) => self.stale(dm_runtime::clock::wall()),
+        }
+    }
+
+    /// Returns when Raft has no contact with a leader, but not before [`READ_LIMIT`]. Raft has its own threads, so a
+    /// leader that is merely busy with requests stays in contact.
+    async fn contact_lost(&self) {
+        tokio::time::sleep(READ_LIMIT).await;
+        while self.context.cluster.node().has_recent_contact(READ_LIMIT) {
+            forward::pause(&self.context).await;
         }
     }
 
@@ -224,14 +236,14 @@ macro_rules! read {
         let (metadata, extensions, request) = $request.into_parts();
         $self.admit(&extensions, $rpc)?;
         check_size(&request)?;
-        let _slot = $self.context.admission.read($rpc.name).await?;
         let asked = dm_runtime::clock::wall();
-        let found = async {
-            // the limit below ends it
+        let look_up = async {
+            let mut failing_since: Option<tokio::time::Instant> = None;
             loop {
                 match $self.route(&metadata).await? {
                     RequestRoute::Here(leading) => {
-                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await));
+                        let slot = $self.context.admission.read($rpc.name).await?;
+                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await, slot));
                     }
                     RequestRoute::There(leader) => {
                         let channel = $self.context.channel(&leader.api_addr)?;
@@ -240,16 +252,28 @@ macro_rules! read {
                             Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
                             answer => return Ok(StateLookup::Answer(answer)),
                         }
+                        // Raft may be in contact although the leader's client port cannot be reached.
+                        if failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed() >= READ_LIMIT {
+                            return Ok(StateLookup::Unreachable);
+                        }
                     }
-                    RequestRoute::Nowhere { since } => return Ok(StateLookup::View($self.stale(since))),
+                    RequestRoute::Nowhere { .. } => return Ok(StateLookup::Unreachable),
                 }
             }
         };
-        let view = match tokio::time::timeout(READ_LIMIT, found).await {
-            Ok(Ok(StateLookup::View(view))) => view,
-            Ok(Ok(StateLookup::Answer(answer))) => return answer,
-            Ok(Err(status)) => return Err(status),
-            Err(_) => $self.stale(asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()))),
+        let found = tokio::select! {
+            biased;
+            found = look_up => found?,
+            () = $self.contact_lost() => StateLookup::Unreachable,
+        };
+        let (view, _slot) = match found {
+            StateLookup::View(view, slot) => (view, slot),
+            StateLookup::Answer(answer) => return answer,
+            StateLookup::Unreachable => {
+                let since = asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()));
+                let slot = $self.context.admission.read($rpc.name).await?;
+                ($self.stale(since), slot)
+            }
         };
         // the view may be newer than the rules that admitted the caller
         $self.admit(&extensions, $rpc)?;

@@ -222,7 +222,7 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
         let mut masters = Masters::start(3, Duration::from_secs(5)).await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
-        let occupied = masters.occupy_ordinary_lanes().await;
+        let occupied = masters.occupy_ordinary_lanes(&masters.addresses()).await;
         let mut client = masters.client(&addr).await;
         let ordinary = tokio::spawn(async move { client.query_status(pb::QueryStatusListRequest::default()).await });
 
@@ -244,6 +244,31 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
         assert!(!ordinary.is_finished(), "the request runs outside its lane");
         drop(occupied);
         assert!(ordinary.await.unwrap().unwrap().into_inner().result);
+        masters.stop_all().await;
+    };
+    tokio::time::timeout(LIMIT, work).await.expect("within the limit");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_waits_for_the_status_of_a_busy_leader() {
+    /// Longer than a follower looks for a leader that it cannot reach.
+    const BUSY_TIME: Duration = Duration::from_millis(1200);
+    let work = async {
+        let mut masters = Masters::start(3, Duration::from_secs(5)).await;
+        masters.wait_leader().await;
+        let follower = masters.follower_addr();
+        let mut client = masters.client(&follower).await;
+        let request = pb::QueryStatusListRequest::default;
+        // The follower may not have heard of the leader yet.
+        while !client.query_status(request()).await.unwrap().into_inner().msg.is_empty() {}
+
+        let others: Vec<String> = masters.addresses().into_iter().filter(|addr| *addr != follower).collect();
+        let occupied = masters.occupy_ordinary_lanes(&others).await;
+        let mut status = tokio::spawn(async move { client.query_status(request()).await });
+        let early = tokio::time::timeout(BUSY_TIME, &mut status).await;
+        assert!(early.is_err(), "the follower has answered by itself: {early:?}");
+        drop(occupied);
+        assert_eq!(status.await.unwrap().unwrap().into_inner().msg, "");
         masters.stop_all().await;
     };
     tokio::time::timeout(LIMIT, work).await.expect("within the limit");

@@ -54,7 +54,7 @@ impl Console {
     pub(super) async fn status(&self, caller: &Caller, task: &str) -> Result<pb::QueryStatusListResponse, Failure> {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
         let mut status = self.api.query_status(caller.request(request.clone())).await?.into_inner();
-        // One slow answer of a busy leader is not an outage.
+        // An election that has just ended is not an outage.
         if status.result && !status.msg.is_empty() && self.api.context.cluster.leader().is_some() {
             status = self.api.query_status(caller.request(request)).await?.into_inner();
         }

@@ -4,9 +4,9 @@
 //! refused before it has any effect. This also bounds the proposals and linearizable reads that clients can put ahead
 //! of the leader's own.
 //!
-//! A command takes its slot on the leader, never on the master that forwards it, so two masters cannot wait for each
-//! other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control window of
-//! a connection that admitted requests share.
+//! A request takes its slot on the master that answers it, never on the one that forwards it, so two masters cannot wait
+//! for each other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control
+//! window of a connection that admitted requests share.
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 

@@ -108,10 +108,15 @@ impl Masters {
         }
     }
 
-    /// Blocks every thread for ordinary requests on all masters, until the result is dropped.
-    pub(crate) async fn occupy_ordinary_lanes(&self) -> Vec<std::sync::mpsc::Sender<()>> {
+    /// The client address of a master that does not lead.
+    pub(crate) fn follower_addr(&self) -> String {
+        self.running.values().find(|running| running.context.leading.borrow().is_none()).unwrap().addr.clone()
+    }
+
+    /// Blocks every thread for ordinary requests on the masters at `addrs`, until the result is dropped.
+    pub(crate) async fn occupy_ordinary_lanes(&self, addrs: &[String]) -> Vec<std::sync::mpsc::Sender<()>> {
         let mut releases = Vec::new();
-        for running in self.running.values() {
+        for running in self.running.values().filter(|running| addrs.contains(&running.addr)) {
             let runtime = running.context.lanes.runtime(Lane::Ordinary);
             for _ in 0..runtime.metrics().num_workers() {
                 let (release, released) = std::sync::mpsc::channel::<()>();

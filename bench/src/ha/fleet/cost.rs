@@ -71,7 +71,7 @@ async fn query_status(fleet: &Fleet, masters: &[String]) -> Result<Vec<Duration>
         let begun = Instant::now();
         let answer = fleet.cluster.dmctl().at(addr).ok(&["query-status"]).await?;
         times.push(begun.elapsed());
-        // A master that does not get the leader's answer in time answers by itself, with a note.
+        // A master that cannot reach the leader answers by itself, with a note.
         ensure!(answer["msg"] == "", "{addr} answered with the note {}", answer["msg"]);
         let n_tasks = answer["tasks"].as_array().map_or(0, Vec::len);
         ensure!(n_tasks == fleet.tasks.len(), "{addr} listed {n_tasks} tasks");

@@ -95,6 +95,21 @@ impl Node {
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
         metrics.state == ServerState::Leader && !lost_quorum(&metrics, self.shared.profile.election_max())
     }
+
+    /// Whether this node has heard its leader, or as the leader a majority, within `limit` or three heartbeat intervals,
+    /// whichever is longer. This notices a frozen peer sooner than [`Node::leadership`] does.
+    pub fn has_recent_contact(&self, limit: Duration) -> bool {
+        let limit = limit.max(self.shared.profile.heartbeat() * 3);
+        let leadership = self.shared.leadership.borrow().clone();
+        match leadership {
+            Leadership::Leader { .. } => {
+                let metrics = self.shared.raft.metrics().borrow_watched().clone();
+                !lost_quorum(&metrics, limit)
+            }
+            Leadership::Follower { .. } => self.shared.peers.leader_silence().is_some_and(|ago| ago < limit),
+            Leadership::NoLeader { .. } => false,
+        }
+    }
 }
 
 fn hint(raft: &Raft, peers: &Peers, node: u64) -> Option<LeaderHint> {
