@@ -35,10 +35,8 @@ pub enum RequestRoute {
     /// This master leads and is ready.
     Here(Arc<LeaderState>),
     There(LeaderHint),
-    /// Nobody is known to lead since this time.
-    Nowhere {
-        since: UnixMillis,
-    },
+    /// Nobody is known to lead.
+    Nowhere,
 }
 
 /// What a master does with a request now.
@@ -105,7 +103,7 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
             (ForwardDecision::CarryOut, _, Some(ready)) => return Ok(RequestRoute::Here(ready)),
             (ForwardDecision::PassOn, Leadership::Follower { leader }, _) => return Ok(RequestRoute::There(leader)),
             (ForwardDecision::Refuse, ..) => return Err(Error::ForwardedTwice),
-            (ForwardDecision::CarryOut | ForwardDecision::PassOn | ForwardDecision::Wait, now, _) => {
+            (ForwardDecision::CarryOut | ForwardDecision::PassOn | ForwardDecision::Wait, ..) => {
                 let changed = async {
                     tokio::select! {
                         changed = leadership.changed() => changed.is_ok(),
@@ -113,7 +111,7 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
                     }
                 };
                 if !timeout_at(until, changed).await.unwrap_or(false) {
-                    return Ok(RequestRoute::Nowhere { since: leaderless_since(&now) });
+                    return Ok(RequestRoute::Nowhere);
                 }
             }
         }

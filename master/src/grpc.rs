@@ -219,7 +219,7 @@ macro_rules! on_leader {
                         answer => return answer,
                     }
                 }
-                RequestRoute::Nowhere { .. } => {
+                RequestRoute::Nowhere => {
                     if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await {
                         return Err(no_leader());
                     }
@@ -257,7 +257,7 @@ macro_rules! read {
                             return Ok(StateLookup::Unreachable);
                         }
                     }
-                    RequestRoute::Nowhere { .. } => return Ok(StateLookup::Unreachable),
+                    RequestRoute::Nowhere => return Ok(StateLookup::Unreachable),
                 }
             }
         };

@@ -173,7 +173,7 @@ async fn replicate(context: &Context, record: Record) -> Result<(), Error> {
             let answer = AuditLogClient::new(context.channel(&leader.api_addr)?).put_record(request).await;
             answer.map(drop).map_err(|status| Error::NotAudited { reason: status.message().to_owned() })
         }
-        RequestRoute::Nowhere { .. } => Err(Error::NotAudited { reason: "there is no leader".to_owned() }),
+        RequestRoute::Nowhere => Err(Error::NotAudited { reason: "there is no leader".to_owned() }),
     }
 }
 

@@ -156,7 +156,7 @@ impl ApiService {
             RequestRoute::There(leader) => {
                 self.meta_at(&leader.api_addr)?.put(marked(&self.context, caller, request)).await
             }
-            RequestRoute::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::Nowhere => Err(no_leader()),
         }
     }
 
@@ -198,7 +198,7 @@ impl ApiService {
             RequestRoute::There(leader) => {
                 self.meta_at(&leader.api_addr)?.cas(marked(&self.context, caller, request)).await
             }
-            RequestRoute::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::Nowhere => Err(no_leader()),
         }
     }
 
@@ -221,7 +221,7 @@ impl ApiService {
             RequestRoute::There(leader) => {
                 self.meta_at(&leader.api_addr)?.get(marked(&self.context, caller, request)).await
             }
-            RequestRoute::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::Nowhere => Err(no_leader()),
         }
     }
 }

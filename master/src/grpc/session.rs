@@ -46,7 +46,7 @@ impl Session for ApiService {
             RequestRoute::There(leader) => {
                 worker_stream::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
             }
-            RequestRoute::Nowhere { .. } => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
+            RequestRoute::Nowhere => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
         };
         // the queue is new and has room
         let _ = outbox.try_send(Ok(refusal));
