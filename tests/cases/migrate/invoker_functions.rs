@@ -111,3 +111,26 @@ async fn every_way_to_alter_the_function_is_found_or_reported_as_unknown() -> Re
     Inspector::connect(&root).await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn an_execute_that_show_grants_omits_is_found() -> Result<()> {
+    let server = MariaDb::start().await?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "CREATE USER app, mover@'127.0.0.1', mover@'%', ''@'%'",
+        "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER RETURN 1",
+        "GRANT ALL ON shop.* TO app",
+        "GRANT SELECT ON mysql.* TO mover@'127.0.0.1'",
+    ];
+    server.execute_as_root(&setup).await?;
+    let mover = server.config_as("mover", "");
+    for (level, holder) in [("shop.*", "mover@'%'"), ("FUNCTION shop.f", "mover@'%'"), ("shop.*", "''@'%'")] {
+        server.execute_as_root(&[&format!("GRANT EXECUTE ON {level} TO {holder}")]).await?;
+        run_as("mover", &server, &["DO shop.f()"]).await?;
+        let error = Inspector::connect(&mover).await.err().with_context(|| format!("{level} of {holder}"))?;
+        ensure!(error.code().number == 61370, "{error}");
+        server.execute_as_root(&[&format!("REVOKE EXECUTE ON {level} FROM {holder}")]).await?;
+    }
+    Inspector::connect(&mover).await?;
+    Ok(())
+}

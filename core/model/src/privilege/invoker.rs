@@ -4,12 +4,15 @@
 //! SQL SECURITY INVOKER function then runs with that session's account, if the account has EXECUTE. A grant counts here
 //! even if a more specific one hides it, because a mistake must lead to a refusal.
 
-use super::line::{Grant, Level, Line};
+use super::line::{Level, Line};
 use crate::{TableName, name::matches_pattern};
 
-/// The grants with which an account may call functions, including those of its current role and of PUBLIC.
-#[derive(Debug)]
-pub struct Callable(Vec<Grant>);
+/// The functions that an account may call, also through its current role and PUBLIC.
+#[derive(Debug, Default)]
+pub struct Callable {
+    levels: Vec<Level>,
+    unlisted: Vec<TableName>,
+}
 
 /// An account or role that can create or alter the routines of `level`, and cannot make itself an administrator.
 #[derive(Debug)]
@@ -22,30 +25,44 @@ pub struct Author {
 impl Callable {
     /// `lines` are those of SHOW GRANTS.
     pub fn parse(lines: &[impl AsRef<str>]) -> Self {
-        let grants = lines.iter().filter_map(|line| match Line::parse(line.as_ref()) {
-            Line::Privileges(grant) => Some(grant),
-            Line::Roles(_) | Line::DefaultRole | Line::Other => None,
-        });
-        Self(grants.filter(|grant| grant.includes("EXECUTE") && has_functions(&grant.level)).collect())
+        let mut callable = Self::default();
+        for line in lines {
+            if let Line::Privileges(grant) = Line::parse(line.as_ref())
+                && grant.includes("EXECUTE")
+                && has_functions(&grant.level)
+            {
+                if let (Some("PUBLIC"), Level::Object { name, .. }) = (grant.role.as_deref(), &grant.level) {
+                    callable.unlisted.push(name.clone());
+                }
+                callable.levels.push(grant.level);
+            }
+        }
+        callable
+    }
+
+    /// Adds the levels of EXECUTE privileges that SHOW GRANTS omits.
+    pub fn add_levels(&mut self, levels: Vec<Level>) {
+        self.levels.extend(levels.into_iter().filter(has_functions));
     }
 
     /// Whether the account can call no function at all.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.levels.is_empty()
+    }
+
+    /// Whether the account can call every function.
+    pub fn is_global(&self) -> bool {
+        self.levels.contains(&Level::Global)
     }
 
     /// Whether the account may be able to call this function or package.
     pub fn includes(&self, function: &TableName) -> bool {
-        self.0.iter().any(|grant| covers(&grant.level, function))
+        self.levels.iter().any(|level| covers(level, function))
     }
 
     /// The functions that are granted to PUBLIC by name. `information_schema.routines` omits them.
     pub fn unlisted(&self) -> Vec<TableName> {
-        let public = self.0.iter().filter(|grant| grant.role.as_deref() == Some("PUBLIC"));
-        Vec::from_iter(public.filter_map(|grant| match &grant.level {
-            Level::Object { name, .. } => Some(name.clone()),
-            Level::Global | Level::Database(_) => None,
-        }))
+        self.unlisted.clone()
     }
 }
 

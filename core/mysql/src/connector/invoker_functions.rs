@@ -91,10 +91,16 @@ fn current_check(account: Account) -> Passed {
 }
 
 async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>> {
-    let callable = match rows::<String>(conn, "SHOW GRANTS").await {
+    let mut callable = match rows::<String>(conn, "SHOW GRANTS").await {
         Err(error) if error.number() == Some(NO_GRANT_TABLES) => return Ok(None),
         lines => Callable::parse(&lines?),
     };
+    if !callable.is_global() {
+        match inherited_levels(conn).await {
+            Err(error) if is_denied(&error) => {}
+            levels => callable.add_levels(levels?),
+        }
+    }
     if callable.is_empty() {
         return Ok(None);
     }
@@ -111,6 +117,22 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
         Some((function, author.account.clone()))
     });
     Ok(alterable.map(|(function, author)| Refusal::Alterable { server, account, function, author }))
+}
+
+/// Where the account may have an EXECUTE that SHOW GRANTS omits.
+///
+/// The server matches these rows against the client's host, not against the account's. So a session also has the
+/// privileges of its user name with another host, and the anonymous user's privileges on databases. Every host counts here.
+async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
+    const ON_DATABASES: &str = "SELECT db FROM mysql.db \
+                                WHERE execute_priv = 'Y' AND (user = '' OR LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1)";
+    const ON_ROUTINES: &str = "SELECT db, routine_name, routine_type FROM mysql.procs_priv \
+                               WHERE FIND_IN_SET('Execute', proc_priv) AND LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1";
+    let mut levels = Vec::from_iter(rows::<String>(conn, ON_DATABASES).await?.into_iter().map(line::Level::Database));
+    for (database, routine, kind) in rows::<(String, String, String)>(conn, ON_ROUTINES).await? {
+        levels.push(line::Level::Object { kind, name: TableName::new(database, routine) });
+    }
+    Ok(levels)
 }
 
 /// The functions and packages that run as their invoker, or may do so. It has at least those that are `callable`.
