@@ -6,6 +6,8 @@ mod charsets;
 mod collations;
 #[path = "servers/conversions.rs"]
 mod conversions;
+#[path = "servers/dump_threads.rs"]
+mod dump_threads;
 #[path = "servers/join.rs"]
 mod join;
 #[path = "servers/login.rs"]

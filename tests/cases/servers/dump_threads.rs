@@ -1,0 +1,53 @@
+//! Binlog dump threads that wait for events are neither load nor lost connections.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dm_mysql::{
+    Connector, Purpose, facts,
+    replica::{DumpStart, Events},
+    schema,
+    source::load::LoadProbe,
+};
+use dm_tests::{Server, ServerOptions, Version, subtask::LIMIT, wait};
+
+/// A stream at the end of the binlog, for which the server sends no heartbeats.
+async fn stream(server: &Server, server_id: u32, silence: Duration) -> Result<Events> {
+    let mut conn = server.root().await?;
+    let facts = facts(&mut conn).await?;
+    let end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default().position;
+    let mut replica = Connector::new(&server.config(), Purpose::Replication).replica(silence).await?;
+    replica.prepare_mariadb(None).await?;
+    let mut events = replica.dump(server_id, &DumpStart::Position { file: end.file, offset: end.offset }).await?;
+    ensure!(events.next().await?.is_some(), "the stream lacks its rotate event");
+    ensure!(events.next().await?.is_some(), "the stream lacks its format description");
+    Ok(events)
+}
+
+async fn are_no_load(version: Version) -> Result<()> {
+    const N_STREAMS: u32 = 8;
+    let server = Server::start(version, ServerOptions::default()).await?;
+    let grant = "GRANT REPLICATION SLAVE ON *.* TO without_process";
+    server.execute_as_root(&["CREATE USER without_process IDENTIFIED BY 'Secret-1'", grant]).await?;
+    let mut streams = Vec::new();
+    for server_id in 700..700 + N_STREAMS {
+        streams.push(stream(&server, server_id, LIMIT).await?);
+    }
+    let connector = Connector::new(&server.config_as("without_process", "Secret-1"), Purpose::Check);
+    wait::until("an idle source", LIMIT, || async {
+        // MySQL's event scheduler is a running thread, too.
+        let n_running = LoadProbe::connect(&connector).await?.threads_running().await?;
+        Ok((n_running <= 1).then_some(()))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn they_are_no_load_in_mariadb() -> Result<()> {
+    are_no_load(Version::MARIADB_10_11).await
+}
+
+#[tokio::test]
+async fn they_are_no_load_in_mysql() -> Result<()> {
+    are_no_load(Version::MYSQL_8_4).await
+}
