@@ -51,3 +51,29 @@ async fn they_are_no_load_in_mariadb() -> Result<()> {
 async fn they_are_no_load_in_mysql() -> Result<()> {
     are_no_load(Version::MYSQL_8_4).await
 }
+
+#[tokio::test]
+async fn a_stream_from_mariadb_outlasts_missing_heartbeats() -> Result<()> {
+    const CHECKS: &str = "SELECT CAST(variable_value AS UNSIGNED) FROM information_schema.global_status \
+                          WHERE variable_name = 'COM_SHOW_BINLOG_STATUS'";
+    let server = Server::start(Version::MARIADB_10_11, ServerOptions::default()).await?;
+    let mut events = stream(&server, 700, Duration::from_secs(1)).await?;
+    let n_before = server.number(CHECKS).await?;
+    let write_later = async {
+        // A second check shows that the stream has survived the first one.
+        wait::until("two checks of the binlog's end", LIMIT, || async {
+            Ok((server.number(CHECKS).await? >= n_before + 2).then_some(()))
+        })
+        .await?;
+        server.execute_as_root(&["SET sql_log_bin = 1", "CREATE DATABASE after_the_silence"]).await
+    };
+    let read = async {
+        while let Some(event) = events.next().await? {
+            if String::from_utf8_lossy(&event).contains("after_the_silence") {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("the server has ended the stream")
+    };
+    tokio::try_join!(write_later, read).map(drop)
+}

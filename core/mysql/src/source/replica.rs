@@ -2,8 +2,9 @@
 //!
 //! The connection acts as a replica. Events are not decoded here, so compressed transactions stay compressed. The
 //! memory that is used depends on what has arrived, not on the length that a packet claims. Every wait has a time
-//! limit. After an error the connection cannot be used any more.
+//! limit, unless the source confirms that it has nothing to send. After an error the connection cannot be used any more.
 
+mod quiet;
 mod skip;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -15,9 +16,12 @@ use mysql_common::{
     proto::MySerialize,
 };
 
-use self::skip::{FIRST_OFFSET, Skip};
+use self::{
+    quiet::QuietSource,
+    skip::{FIRST_OFFSET, Skip},
+};
 use crate::{
-    Connector, Error, Result, password,
+    Connector, Error, Product, Result, password,
     wire::{END, NULL, OK, QUERY, handshake, packets::PacketStream},
 };
 
@@ -36,6 +40,8 @@ pub enum DumpStart {
 #[derive(Debug)]
 pub struct Replica {
     packets: PacketStream,
+    /// The server, if it is a MariaDB, whose heartbeats may be missing.
+    mariadb: Option<Connector>,
 }
 
 impl Connector {
@@ -58,9 +64,11 @@ impl Replica {
         let failed = |source| Error::Connect { host: config.host.clone(), port: config.port, source };
         let login = password::current(config).await?;
         let packets = handshake::connect(&login, silence).await.map_err(|it| password::login_failed(&login, it))?;
-        let mut replica = Self { packets };
+        let mut replica = Self { packets, mariadb: None };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;
-        for sql in connector.session_setup(crate::Product::of(&version.unwrap_or_default(), "")) {
+        let product = Product::of(&version.unwrap_or_default(), "");
+        replica.mariadb = (product == Product::MariaDb).then(|| connector.clone());
+        for sql in connector.session_setup(product) {
             replica.execute(&sql).await.map_err(Error::execute(&sql))?;
         }
         Ok(replica)
@@ -165,7 +173,13 @@ impl Replica {
         }
         self.packets.begin_command();
         self.packets.write(&command).await?;
-        Ok(Events { packets: self.packets, skip })
+        let offset = match begin {
+            DumpStart::Position { offset, .. } => *offset,
+            DumpStart::Annotated { offset, .. } => u64::from(*offset),
+            DumpStart::Gtids(_) => FIRST_OFFSET,
+        };
+        let quiet = self.mariadb.map(|source| QuietSource::new(&source, offset));
+        Ok(Events { packets: self.packets, skip, quiet })
     }
 
     pub(crate) fn into_packets(self) -> PacketStream {
@@ -186,6 +200,7 @@ impl Replica {
 pub struct Events {
     packets: PacketStream,
     skip: Option<Skip>,
+    quiet: Option<QuietSource>,
 }
 
 impl Events {
@@ -193,6 +208,9 @@ impl Events {
     /// again after an error or after the future was dropped.
     pub async fn next(&mut self) -> mysql_async::Result<Option<Vec<u8>>> {
         loop {
+            if let Some(quiet) = &self.quiet {
+                quiet.wait(&mut self.packets).await?;
+            }
             let mut packet = self.packets.read().await?;
             if is_end(&packet) {
                 return Ok(None);
@@ -201,6 +219,7 @@ impl Events {
                 return Err(DriverError::PacketOutOfOrder.into());
             }
             packet.drain(..1);
+            self.observe(&packet);
             match &mut self.skip {
                 None => return Ok(Some(packet)),
                 Some(skip) => {
@@ -223,7 +242,14 @@ impl Events {
         }
         let event = self.packets.buffered().next()?.strip_prefix(&[OK])?.to_vec();
         self.packets.consume(1, 1 + event.len());
+        self.observe(&event);
         Some(event)
+    }
+
+    fn observe(&mut self, event: &[u8]) {
+        if let Some(quiet) = &mut self.quiet {
+            quiet.observe(event);
+        }
     }
 }
 

@@ -63,6 +63,16 @@ impl PacketStream {
         self.sequence = 0;
     }
 
+    /// The limit of each read and write.
+    pub(crate) fn silence(&self) -> Duration {
+        self.silence
+    }
+
+    /// Waits without a limit until a byte has arrived or the stream is closed. Cancel safe.
+    pub(crate) async fn readable(&mut self) -> mysql_async::Result<()> {
+        self.stream.fill_buf().await.map(drop).map_err(io_error)
+    }
+
     /// One packet; a refusal is an error.
     pub(crate) async fn read(&mut self) -> mysql_async::Result<Vec<u8>> {
         let mut packet = Vec::new();
@@ -138,6 +148,11 @@ impl PacketStream {
 async fn within<T>(silence: Duration, work: impl Future<Output = io::Result<T>>) -> mysql_async::Result<T> {
     match timeout(silence, work).await {
         Ok(done) => done.map_err(io_error),
-        Err(_) => Err(io_error(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {} s", silence.as_secs())))),
+        Err(_) => Err(silent(silence)),
     }
+}
+
+/// The error of a stream that has passed nothing for this time.
+pub(crate) fn silent(silence: Duration) -> mysql_async::Error {
+    io_error(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {} s", silence.as_secs())))
 }

@@ -13,6 +13,12 @@ const GET_EVENT: Code = Code::new(
     "Please check if the binlog file could be parsed by `mysqlbinlog`, and whether it still exists on the source. \
      If a relay log has it, run `start-relay`, or `transfer-source` to the worker that wrote it, then `resume-task`.",
 );
+/// The same code when the binlog is not at fault.
+const CONNECTION_LOST: Code = Code {
+    workaround: "The connection to the source was lost or silent, and the task reconnects automatically. If the error \
+        persists, check the source's load and error log, the network, and any proxy in front of the source.",
+    ..GET_EVENT
+};
 
 /// An error about the log itself.
 pub fn failed(message: &str, cause: String, retry: Retry) -> Report {
@@ -28,7 +34,8 @@ pub(crate) fn of_ours(error: dm_mysql::Error) -> Report {
 pub(crate) fn of_library(error: &mysql_async::Error) -> Report {
     let text = error.to_string();
     let retry = retry(error_number::number(error), &text).unwrap_or_else(|| error_number::retry(error));
-    failed("get binlog event", text, retry)
+    let code = if matches!(error, mysql_async::Error::Io(_)) { CONNECTION_LOST } else { GET_EVENT };
+    Report::new(code, retry, "get binlog event").with_cause(text)
 }
 
 /// 1236 means that the requested binlog is not there any more, or never was: another try does not help. But servers
@@ -46,6 +53,13 @@ fn retry(number: Option<u16>, text: &str) -> Option<Retry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_silent_connection_is_not_blamed_on_the_binlog() {
+        let report = of_library(&std::io::Error::from(std::io::ErrorKind::TimedOut).into());
+        assert_eq!((report.code, report.retry), (36069, Retry::Backoff));
+        assert!(report.workaround.contains("reconnects") && !report.workaround.contains("mysqlbinlog"));
+    }
 
     #[test]
     fn a_stream_that_a_former_owner_took_is_opened_again_and_purged_logs_are_not() {

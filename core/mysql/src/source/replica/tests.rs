@@ -16,7 +16,7 @@ fn part(number: u8, bytes: &[u8]) -> Vec<u8> {
 async fn sent(bytes: Vec<u8>) -> Events {
     let (mut server, client): (DuplexStream, DuplexStream) = tokio::io::duplex(64 << 20);
     server.write_all(&bytes).await.unwrap();
-    Events { packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20), skip: None }
+    Events { packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20), skip: None, quiet: None }
 }
 
 #[tokio::test]
@@ -58,6 +58,16 @@ async fn what_a_hostile_server_sends_is_refused_and_costs_no_memory() {
     ] {
         assert!(sent(bytes).await.next().await.is_err());
     }
+}
+
+#[tokio::test]
+async fn silence_is_an_error_if_the_source_does_not_confirm_that_it_is_quiet() {
+    let (_server, client) = tokio::io::duplex(64);
+    let config = dm_config::db::DbConfig { host: "127.0.0.1".to_owned(), port: 1, ..Default::default() };
+    let quiet = QuietSource::new(&Connector::new(&config, crate::Purpose::Check), FIRST_OFFSET);
+    let packets = PacketStream::new(Box::new(client), Duration::ZERO, 64);
+    let error = Events { packets, skip: None, quiet: Some(quiet) }.next().await.unwrap_err();
+    assert!(error.to_string().contains("silent for"), "{error}");
 }
 
 #[test]
