@@ -9,6 +9,7 @@ pub mod isolated;
 pub mod metrics;
 pub mod probes;
 pub mod serve;
+pub mod shared;
 pub mod shutdown;
 pub mod task;
 pub mod telemetry;

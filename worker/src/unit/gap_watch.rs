@@ -7,12 +7,14 @@
 
 use std::{pin::pin, time::Duration};
 
+use dm_config::db::DbConfig;
 use dm_model::error::{Report, Retry};
 use dm_mysql::{
     Connector, Purpose,
     binlog_gap::{BinlogGap, BinlogSettings},
     facts, schema,
 };
+use dm_runtime::shared::Answers;
 use dm_subtask::{
     config::ResolvedSubtask,
     end::{EarlyEnd, Stop, UnitEnd},
@@ -22,6 +24,11 @@ use tracing::debug;
 
 const PERIOD: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+/// How old another subtask's answer may be. It is below [`PERIOD`], so that no answer is used twice.
+const MAX_AGE: Duration = Duration::from_secs(4);
+
+/// By configuration, and whether `log_replica_updates` is checked: the settings, and the gap of a replica.
+static SETTINGS: Answers<(DbConfig, bool), (BinlogSettings, Option<BinlogGap>)> = Answers::new();
 
 /// Runs `replicate`. If a gap appears, drains it and fails with the gap.
 pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
@@ -44,24 +51,40 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
 }
 
 async fn first_gap(subtask: &ResolvedSubtask) -> BinlogGap {
+    // An operator may have corrected the source a moment ago.
+    let mut max_age = Duration::ZERO;
     loop {
-        match timeout(ANSWER_LIMIT, current_gap(subtask)).await {
+        match timeout(ANSWER_LIMIT, find_gap(subtask, max_age)).await {
             Ok(Ok(Some(gap))) => return gap,
             Ok(Ok(None)) | Err(_) => {}
             Ok(Err(error)) => debug!(%error, "cannot read the source's binlog settings"),
         }
         sleep(PERIOD).await;
+        max_age = MAX_AGE;
     }
 }
 
 pub(super) async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<Option<BinlogGap>> {
+    find_gap(subtask, Duration::ZERO).await
+}
+
+async fn find_gap(subtask: &ResolvedSubtask, max_age: Duration) -> dm_mysql::Result<Option<BinlogGap>> {
     // `all` only skips the precheck; accepting lost changes takes the item's own name.
     let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
-    let mut conn = Connector::new(&subtask.config.from, Purpose::Check).connect().await?;
-    let facts = facts(&mut conn).await?;
-    let settings = BinlogSettings::read(&mut conn, &facts).await?;
-    let mut gap = if checks("log_replica_updates") { settings.replica_gap(&mut conn, &facts).await? } else { None };
+    let (source, checks_replica) =
+        (Connector::new(&subtask.config.from, Purpose::Check), checks("log_replica_updates"));
+    let read = Box::pin(async {
+        let mut conn = source.connect().await?;
+        let facts = facts(&mut conn).await?;
+        let settings = BinlogSettings::read(&mut conn, &facts).await?;
+        let gap = if checks_replica { settings.replica_gap(&mut conn, &facts).await? } else { None };
+        let _closed = conn.disconnect().await;
+        Ok::<_, dm_mysql::Error>((settings, gap))
+    });
+    let answer = SETTINGS.get((subtask.config.from.clone(), checks_replica), max_age, read).await?;
+    let (settings, mut gap) = (&answer.0, answer.1.clone());
     if checks("binlog_db") && settings.database_filter().is_some() {
+        let mut conn = source.connect().await?;
         let allowed = &subtask.rules.block_allow;
         for database in schema::schemas(&mut conn).await? {
             let Some(unlogged) = settings.database_gap(&database).filter(|_| allowed.allows_schema(&database)) else {
@@ -72,7 +95,7 @@ pub(super) async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<O
                 gap.get_or_insert(unlogged);
             }
         }
+        let _closed = conn.disconnect().await;
     }
-    let _closed = conn.disconnect().await;
     Ok(gap)
 }

@@ -5,11 +5,12 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use dm_config::SubtaskConfig;
+use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_feed::{direct, log};
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
 use dm_model::{BinlogPosition, ClusterId, GtidSet, Location, Stage, error::Retry};
-use dm_mysql::{Connector, Error, Purpose, facts, schema, source::retention};
+use dm_mysql::{Connector, Error, Purpose, ServerFacts, facts, schema, source::retention};
+use dm_runtime::shared::Answers;
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
@@ -28,6 +29,11 @@ const MIN_PERIOD: Duration = Duration::from_secs(5);
 const PERIOD_PER_FILE: Duration = Duration::from_millis(250);
 const MAX_PERIOD: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+/// How old another subtask's listing may be. It is below [`MIN_PERIOD`], so that no listing is used twice.
+const MAX_AGE: Duration = Duration::from_secs(4);
+
+/// By configuration, and whether the subtask resumes by GTID.
+static LISTINGS: Answers<(DbConfig, bool), Listed> = Answers::new();
 
 /// Runs until it is dropped, and starts over when the source's configuration changes.
 pub async fn follow(
@@ -71,6 +77,14 @@ struct Binlogs {
     purged: Option<GtidSet>,
 }
 
+/// One answer of the source.
+struct Listed {
+    facts: ServerFacts,
+    listing: Listing,
+    answered_at: Instant,
+    purged: Option<GtidSet>,
+}
+
 impl Watcher {
     async fn run(mut self, cell: &StatusCell) -> Infallible {
         let (mut due, mut is_denied) = (Instant::now(), false);
@@ -86,27 +100,25 @@ impl Watcher {
                 due = Instant::now() + answer.unwrap_or(MIN_PERIOD);
             }
             self.show(cell);
-            sleep(TICK).await;
+            // The forecast of a subtask that has caught up changes only with the source's files.
+            let is_steady = self.known.is_some()
+                && view.stage == Stage::Running
+                && view.replication().is_some_and(|sync| sync.is_synced);
+            sleep(if is_steady { MIN_PERIOD } else { TICK }).await;
         }
     }
 
     /// Returns the time until the next poll.
     async fn poll(&mut self, needed: &Location) -> dm_mysql::Result<Duration> {
         let source = Connector::new(&self.config.from, Purpose::Check);
-        let mut conn = source.connect().await?;
-        let facts = facts(&mut conn).await?;
-        let settings = Settings::parse(facts.flavor, &retention::settings(&mut conn).await?);
-        let at = retention::now(&mut conn).await?;
-        let files = schema::binary_logs(&mut conn).await?;
-        let purged = match files.first().filter(|_| self.config.enable_gtid && facts.has_gtid()) {
-            Some(oldest) => retention::purged_gtids(&mut conn, facts.flavor, &oldest.name).await?,
-            None => None,
-        };
-        let _closed = conn.disconnect().await;
-
-        let period = (PERIOD_PER_FILE * u32::try_from(files.len()).unwrap_or(u32::MAX)).clamp(MIN_PERIOD, MAX_PERIOD);
-        let files = files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
-        let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };
+        let by_gtid = self.config.enable_gtid;
+        let max_age = if self.known.is_some() { MAX_AGE } else { Duration::ZERO };
+        let key = (self.config.from.clone(), by_gtid);
+        let listed = LISTINGS.get(key, max_age, Box::pin(list(&source, by_gtid))).await?;
+        let (facts, listing) = (&listed.facts, listed.listing.clone());
+        let n_files = u32::try_from(listing.files.len()).unwrap_or(u32::MAX);
+        let period = (PERIOD_PER_FILE * n_files).clamp(MIN_PERIOD, MAX_PERIOD);
+        let listed_at = (listed.answered_at, listing.at);
         let tracker = match self.known.take() {
             Some(Binlogs { mut tracker, .. }) => {
                 tracker.observe(listing);
@@ -114,11 +126,11 @@ impl Watcher {
             }
             None => Tracker::new(listing),
         };
-        let known = self.known.insert(Binlogs { tracker, listed_at: (Instant::now(), at), purged });
+        let known = self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
         let name = format!("{}/retention", self.cluster);
         let server_id = log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
         for file in known.tracker.undated(known.resume_position(needed)) {
-            if let Some(at) = direct::created_at(&source, &facts, server_id, &file).await? {
+            if let Some(at) = direct::created_at(&source, facts, server_id, &file).await? {
                 known.tracker.set_created(file, at);
             }
         }
@@ -168,6 +180,22 @@ impl Binlogs {
         let now = self.listed_at.1.saturating_add(self.listed_at.0.elapsed().as_secs());
         self.tracker.forecast(self.resume_position(&needed_of_source(cell, view)?), activity, now)
     }
+}
+
+async fn list(source: &Connector, by_gtid: bool) -> dm_mysql::Result<Listed> {
+    let mut conn = source.connect().await?;
+    let facts = facts(&mut conn).await?;
+    let settings = Settings::parse(facts.flavor, &retention::settings(&mut conn).await?);
+    let at = retention::now(&mut conn).await?;
+    let files = schema::binary_logs(&mut conn).await?;
+    let purged = match files.first().filter(|_| by_gtid && facts.has_gtid()) {
+        Some(oldest) => retention::purged_gtids(&mut conn, facts.flavor, &oldest.name).await?,
+        None => None,
+    };
+    let _closed = conn.disconnect().await;
+    let files = files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
+    let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };
+    Ok(Listed { facts, listing, answered_at: Instant::now(), purged })
 }
 
 fn relayed(cell: &StatusCell, view: &StatusView) -> Option<Forecast> {

@@ -24,7 +24,7 @@ mod view;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_copy::Copier;
-use dm_feed::{log_end, log_end::SourceEnd};
+use dm_feed::log_end::LogEnd;
 use dm_fence::{IntentState, Resume, StreamId};
 use dm_model::{
     TableName,
@@ -36,16 +36,13 @@ use dm_replication::{
     engine::{Config, Input, Start, StreamRole},
     table_stream::TableStream,
 };
-use dm_runtime::{Tasks, clock};
+use dm_runtime::clock;
 use dm_store::fence::{SqlWrite, merged_table, stream, task_fact};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
 };
-use tokio::{
-    sync::{mpsc, watch},
-    time::sleep,
-};
+use tokio::{sync::mpsc, time::sleep};
 
 use self::{
     catch_up::Lap,
@@ -100,12 +97,11 @@ pub(super) struct Streams {
     commands: UserCommands,
     totals: Totals,
     last_shown: Option<view::LastShown>,
-    tasks: Tasks,
 }
 
 /// Facts about the source that every new stream needs.
 struct SourceContext {
-    end: watch::Receiver<SourceEnd>,
+    end: LogEnd,
     /// The full copy has stored the definitions of all tables.
     is_copied: bool,
     /// The source's tables with foreign keys.
@@ -156,19 +152,13 @@ impl Streams {
         }
         let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, unfinished, .. } = begin;
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
-        let (tasks, source) = (Tasks::new(), &ownership.source);
-        let (end_tx, source_end) = watch::channel(SourceEnd::default());
-        tasks.spawn(
-            "source-end",
-            log_end::follow(source.connector.clone(), source.facts.clone(), source.relay.clone(), end_tx),
-        );
         Ok(Self {
             stop: stop.clone(),
             holds: repair::offer(&ownership, &config),
             core: Coordinator::new(Arc::clone(&config), stored, merged),
             config,
             source: SourceContext {
-                end: source_end,
+                end: LogEnd::follow(&ownership.source),
                 is_copied: begin.is_copied,
                 children: begin.children,
                 system_zone: begin.source_zone,
@@ -187,7 +177,6 @@ impl Streams {
             commands: UserCommands::new(ownership.context.desired.clone(), last_command),
             last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
-            tasks,
             ownership,
         })
     }
@@ -429,9 +418,7 @@ impl Streams {
         self.running.close_all().await;
         self.note_all();
         self.long_ddls.close().await;
-        let Self { control, source, tasks, stop, .. } = self;
+        let Self { control, stop, .. } = self;
         stop.kill.run_until_cancelled(control.close()).await;
-        drop(source);
-        tasks.finish().await;
     }
 }

@@ -8,7 +8,9 @@
 
 use std::{io, time::Duration};
 
-use dm_model::error::Retry;
+use dm_config::db::DbConfig;
+use dm_model::error::{Report, Retry};
+use dm_runtime::shared::{Publisher, Subscription, Watches};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 
@@ -20,50 +22,77 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Together with [`INTERVAL`] it stays below the 30 s that apply to a source.
 const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 
-/// A connection that is only pinged. Open it first: a proxy that strands its old connections then strands this one, too.
+static HEARTBEATS: Watches<DbConfig, Pulse> = Watches::new("heartbeat");
+
+/// A connection that is only pinged. Start it first: a proxy that strands its old connections then strands this one, too.
+/// All heartbeats of a process with the same configuration share the connection.
 #[derive(Debug)]
-pub struct Heartbeat {
-    connector: Connector,
-    conn: Option<Conn>,
+pub struct Heartbeat(Subscription<Pulse>);
+
+#[derive(Debug, Default)]
+enum Pulse {
+    #[default]
+    Connecting,
+    /// The first login has failed in a way that needs an operator.
+    Refused(Box<Report>),
+    Beating,
+    Silent,
 }
 
 impl Heartbeat {
-    /// Connects, or leaves that to [`silence`](Self::silence) if the server is unavailable at present.
+    /// Connects, or leaves that to later pings if the server is unavailable at present.
     ///
     /// # Errors
     /// The login fails in a way that needs an operator.
-    pub async fn start(connector: &Connector) -> Result<Self> {
-        let connector = connector.without_function_check();
-        let conn = match connector.connect().await {
-            Err(error) if error.retry() == Retry::Never => return Err(error),
-            connected => connected.ok(),
-        };
-        Ok(Self { connector: connector.with_connect_timeout(2 * SILENCE_LIMIT), conn })
+    #[allow(clippy::result_large_err, reason = "an error comes once in a run")]
+    pub async fn start(connector: &Connector) -> std::result::Result<Self, Report> {
+        let mut pulse =
+            HEARTBEATS.subscribe(connector.config().clone(), |publisher| keep_beating(connector.clone(), publisher));
+        let _is_running = pulse.values.wait_for(|pulse| !matches!(pulse, Pulse::Connecting)).await.is_ok();
+        if let Pulse::Refused(report) = &*pulse.values.borrow() {
+            return Err(Report::clone(report));
+        }
+        Ok(Self(pulse))
     }
 
     /// Returns when the server has left a ping or a login unanswered for 20 s. An error counts as an answer.
     pub async fn silence(mut self) -> Duration {
-        loop {
-            sleep(INTERVAL).await;
-            match timeout(SILENCE_LIMIT, self.beat()).await {
-                Err(_) => return SILENCE_LIMIT,
-                // Repeated logins with an outdated password could lock the account.
-                Ok(Err(error)) if error.retry() == Retry::Never => std::future::pending().await,
-                Ok(_) => {}
-            }
-        }
+        let is_silent = self.0.values.wait_for(|pulse| matches!(pulse, Pulse::Silent)).await.is_ok();
+        if is_silent { SILENCE_LIMIT } else { std::future::pending().await }
     }
+}
 
-    async fn beat(&mut self) -> Result<()> {
-        if let Some(conn) = &mut self.conn
-            && conn.ping().await.is_ok()
-        {
-            return Ok(());
+async fn keep_beating(connector: Connector, pulse: Publisher<Pulse>) {
+    let mut conn = match connector.connect().await {
+        Err(error) if error.retry() == Retry::Never => {
+            pulse.values.send_replace(Pulse::Refused(Box::new(Report::of(&error, Retry::Never))));
+            return;
         }
-        self.conn = None;
-        self.conn = Some(self.connector.connect().await?);
-        Ok(())
+        connected => connected.ok(),
+    };
+    pulse.values.send_replace(Pulse::Beating);
+    let connector = connector.with_connect_timeout(2 * SILENCE_LIMIT);
+    loop {
+        sleep(INTERVAL).await;
+        match timeout(SILENCE_LIMIT, beat(&connector, &mut conn)).await {
+            Err(_) => break,
+            // Repeated logins with an outdated password could lock the account.
+            Ok(Err(error)) if error.retry() == Retry::Never => return,
+            Ok(_) => {}
+        }
     }
+    pulse.values.send_replace(Pulse::Silent);
+}
+
+async fn beat(connector: &Connector, open: &mut Option<Conn>) -> Result<()> {
+    if let Some(conn) = open
+        && conn.ping().await.is_ok()
+    {
+        return Ok(());
+    }
+    *open = None;
+    *open = Some(connector.connect().await?);
+    Ok(())
 }
 
 /// Drops a connection that was kept idle, unless it answers a ping.

@@ -1,30 +1,34 @@
 //! Asks the source regularly where its binlog ends and what time it has, for status and lag only.
 //!
 //! Polling never blocks anything. If the source does not answer in time, the last answer stays, together with the
-//! error.
+//! error. All subtasks of a process that reach the same server with the same configuration share one connection.
 
 use std::{sync::Arc, time::Duration};
 
+use dm_config::db::DbConfig;
 use dm_model::{Location, UnixMillis, error::Report};
 use dm_mysql::{
     Connector, Purpose, ServerFacts,
     schema::{self, BinlogFile},
 };
-use dm_runtime::clock;
-use mysql_async::{Conn, prelude::Queryable};
-use tokio::{
-    sync::watch,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+use dm_runtime::{
+    clock,
+    shared::{Publisher, Subscription, Watches},
 };
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::{debug, info};
 
-use crate::relayed::RelayLog;
+use crate::{Source, relayed::RelayLog};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// DM uses the same limit of five seconds.
 const LIMIT: Duration = Duration::from_secs(5);
 /// The sizes of older files do not change. They are asked for when there is a new file, or after this time.
 const FILES_PERIOD: Duration = Duration::from_secs(60);
+
+/// By configuration, server UUID, and whether the server has GTIDs.
+static POLLS: Watches<(DbConfig, String, bool), Polled> = Watches::new("source-end");
 
 /// What the source last answered.
 #[derive(Debug, Clone, Default)]
@@ -41,30 +45,76 @@ pub struct SourceEnd {
     pub error: Option<Report>,
 }
 
-/// Asks until the receiver is dropped.
-pub async fn follow(
-    source: Connector,
-    facts: ServerFacts,
+/// Follows the end of a source's binlog until it is dropped.
+#[derive(Debug)]
+pub struct LogEnd {
+    polled: Subscription<Polled>,
+    began_at: Instant,
+    server_uuid: String,
     relay: Option<Arc<dyn RelayLog>>,
-    end: watch::Sender<SourceEnd>,
-) {
-    let source = source.for_purpose(Purpose::Check);
+    server_files: Arc<Vec<BinlogFile>>,
+    /// `server_files` and those of the relay log.
+    all_files: Arc<Vec<BinlogFile>>,
+}
+
+#[derive(Debug, Default)]
+struct Polled {
+    /// When the last poll began.
+    asked_at: Option<Instant>,
+    /// With the server's own files only.
+    end: SourceEnd,
+}
+
+impl LogEnd {
+    /// Has the source asked at once, and then every second.
+    pub fn follow(source: &Source) -> Self {
+        let (began_at, connector, facts) =
+            (Instant::now(), source.connector.for_purpose(Purpose::Check), &source.facts);
+        let key = (connector.config().clone(), facts.server_uuid.clone(), facts.has_gtid());
+        Self {
+            polled: POLLS.subscribe(key, |publisher| poll(connector, facts.clone(), publisher)),
+            began_at,
+            server_uuid: facts.server_uuid.clone(),
+            relay: source.relay.clone(),
+            server_files: Arc::default(),
+            all_files: Arc::default(),
+        }
+    }
+
+    /// The last answer. One from before [`follow`](Self::follow) does not count, because a subtask that has just
+    /// started would seem to have caught up with it.
+    pub fn last(&mut self) -> SourceEnd {
+        let end = {
+            let polled = self.polled.values.borrow();
+            if polled.asked_at.is_none_or(|at| at < self.began_at) {
+                return SourceEnd::default();
+            }
+            polled.end.clone()
+        };
+        let Some(relay) = self.relay.as_ref().filter(|_| !end.files.is_empty()) else { return end };
+        if !Arc::ptr_eq(&end.files, &self.server_files) {
+            let mut files = end.files.to_vec();
+            relay.add_files(&self.server_uuid, &mut files);
+            (self.server_files, self.all_files) = (Arc::clone(&end.files), Arc::new(files));
+        }
+        SourceEnd { files: Arc::clone(&self.all_files), ..end }
+    }
+}
+
+async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled>) {
     let mut conn: Option<Conn> = None;
-    let mut files = BinlogFiles { relay, ..BinlogFiles::default() };
+    let mut files = BinlogFiles::default();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            () = end.closed() => return,
             _ = ticks.tick() => {}
+            () = publisher.joined.notified() => {}
         }
-        let answer = tokio::select! {
-            () = end.closed() => return,
-            answer = timeout(LIMIT, ask(&source, &facts, &mut conn, &mut files)) => answer,
-        };
-        let error = match answer {
-            Ok(Ok(answer)) => {
-                end.send_replace(answer);
+        let asked_at = Some(Instant::now());
+        let error = match timeout(LIMIT, ask(&source, &facts, &mut conn, &mut files)).await {
+            Ok(Ok(end)) => {
+                publisher.values.send_replace(Polled { asked_at, end });
                 continue;
             }
             Ok(Err(error)) => error,
@@ -74,18 +124,17 @@ pub async fn follow(
         drop(conn.take());
         debug!(%error, "the source does not report the end of its binlog");
         let report = Report::of(&error, error.retry());
-        end.send_modify(|end| {
-            if end.error.is_none() {
-                info!(%report, "the source does not report the end of its binlog");
+        publisher.values.send_modify(|polled| {
+            if polled.end.error.is_none() {
+                info!(%report, address = source.config().address(), "the source does not report the end of its binlog");
             }
-            end.error = Some(report);
+            (polled.asked_at, polled.end.error) = (asked_at, Some(report));
         });
     }
 }
 
 #[derive(Debug, Default)]
 struct BinlogFiles {
-    relay: Option<Arc<dyn RelayLog>>,
     known: Arc<Vec<BinlogFile>>,
     asked_at: Option<Instant>,
 }
@@ -117,11 +166,7 @@ async fn ask(
     let clock_ahead_ms = theirs.map_or(0, |theirs| theirs - (before.0 + answered_at.0) / 2);
     let location = schema::binlog_status(conn, facts).await?.unwrap_or_default();
     if !location.is_empty() && !files.is_good_for(&location.position.file) {
-        let mut known = schema::binary_logs(conn).await?;
-        if let Some(relay) = &files.relay {
-            relay.add_files(&facts.server_uuid, &mut known);
-        }
-        files.known = Arc::new(known);
+        files.known = Arc::new(schema::binary_logs(conn).await?);
         files.asked_at = Some(Instant::now());
     }
     Ok(SourceEnd {

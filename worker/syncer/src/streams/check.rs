@@ -49,7 +49,7 @@ impl Streams {
         }
         let Some(main) = self.running.main() else { return Ok(()) };
         let step = {
-            let end = self.source.end.borrow();
+            let end = self.source.end.last();
             let source = SourceAnswer { end: &end.location, at: end.answered_at };
             self.core.check_step(
                 |position| main.status.has_passed(position),

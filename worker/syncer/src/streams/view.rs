@@ -75,7 +75,7 @@ impl Streams {
         let last = self.last_shown.take().map(|it| it.status);
         let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
         self.last_shown = self.rounds.is_first_copy().then(|| LastShown { status: status.clone(), at: Instant::now() });
-        let source = self.source.end.borrow().clone();
+        let source = self.source.end.last();
         let tables = SuspendedTables {
             ownership: &self.ownership,
             core: &self.core,
