@@ -62,7 +62,11 @@ impl Handle {
     /// detached. So the caller must list a table before the location passes a change that was left out for it, and
     /// before the table is copied again. Otherwise the rows that are still missing would be reported as differences.
     pub fn set_applied(&self, applied: Applied) {
-        self.progress.send_modify(|progress| progress.advance(applied));
+        self.progress.send_if_modified(|progress| {
+            let is_new = progress.applied != applied;
+            progress.advance(applied);
+            is_new
+        });
     }
 
     /// Requests a scan of all rows of a source table, ahead of other tables and in every validation mode.

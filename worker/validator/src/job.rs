@@ -94,6 +94,6 @@ pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 's
     AbortOnDropHandle::new(Tasks::new().spawn("validation", Box::pin(work)))
 }
 
-pub(crate) async fn catch_panic(work: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or(Err(Error::Panic))
 }

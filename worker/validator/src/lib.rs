@@ -88,6 +88,7 @@ mod repair;
 mod scan;
 mod servers;
 mod session;
+mod standby;
 mod subtask;
 mod target_watch;
 
@@ -96,6 +97,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use dm_config::SubtaskConfig;
 use dm_model::{Pauses, error::Report};
 use dm_store::validation::ValidationStore;
+use dm_validation::record::Settings;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -117,7 +119,11 @@ pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
     let (subtask, mut pauses) = (Arc::new(subtask), PAUSES);
     loop {
         let began = Instant::now();
-        let _shown = attempt(&subtask, inbox).await;
+        if let Ok(settings) = attempt(&subtask, inbox).await {
+            Box::pin(standby::wait(&subtask.config, &settings, inbox)).await;
+            pauses.reset();
+            continue;
+        }
         if began.elapsed() > LONGEST_PAUSE {
             pauses.reset();
         }
@@ -137,7 +143,7 @@ pub async fn finish_round(subtask: Subtask) -> Result<(), Report> {
         }
         sleep(pauses.after_failure()).await;
     }
-    attempt(&subtask, &mut inbox).await
+    attempt(&subtask, &mut inbox).await.map(drop)
 }
 
 /// Compares all rows of a paused or finished subtask, without a budget, and stores the results. Its source must
@@ -170,9 +176,13 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
     Box::pin(finish_round(subtask)).await
 }
 
-async fn attempt(subtask: &Arc<Subtask>, inbox: &mut Inbox) -> Result<(), Report> {
+/// Runs a session until it has no more work, and returns its last settings.
+async fn attempt(subtask: &Arc<Subtask>, inbox: &mut Inbox) -> Result<Settings, Report> {
     let session = Box::pin(async { Session::open(Arc::clone(subtask), inbox).await?.run().await });
-    let Err(error) = job::catch_panic(session).await else { return Ok(()) };
+    let error = match job::catch_panic(session).await {
+        Ok(settings) => return Ok(settings),
+        Err(error) => error,
+    };
     inbox.lacks_connections |= error.is_connection_limit();
     let report = error.to_report();
     inbox.status.send_modify(|status| {

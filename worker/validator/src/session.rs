@@ -1,7 +1,7 @@
 //! The validator's main loop: it polls the settings, starts jobs, and saves what they find.
 //!
 //! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
-//! same as a takeover.
+//! same as a takeover. It also ends when it has had no work for some seconds; see `standby`.
 //!
 //! Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated rounds.
 
@@ -34,7 +34,7 @@ use self::{
 use crate::{
     context::Context,
     error::Result,
-    handle::{Applied, Inbox, ScanRequest},
+    handle::{Applied, Inbox, ScanRequest, covers},
     subtask::{Replication, Subtask},
 };
 
@@ -43,6 +43,8 @@ const STEP: Duration = Duration::from_millis(500);
 const URGENT_STEP: Duration = Duration::from_millis(100);
 /// While a cutover waits only for changed rows, progress is saved after this time. It adds to the outage.
 const PROMPT_STEP: Duration = Duration::from_millis(10);
+/// Beside replication, a session ends when it has had no work for this long.
+const STANDBY_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) struct Session<'a> {
     subtask: Arc<Subtask>,
@@ -93,7 +95,10 @@ impl<'a> Session<'a> {
         }
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
-        inbox.unanswered.keys().for_each(|table| ledger.reset(table));
+        let is_requested = |name: &TableName| inbox.unanswered.keys().any(|table| covers(table, name));
+        let requested: Vec<TableName> =
+            ledger.tables().map(|table| table.source.clone()).filter(is_requested).collect();
+        requested.iter().for_each(|table| ledger.reset(table));
         Ok(Self {
             subtask,
             jobs: Jobs::new(Arc::clone(&context)),
@@ -117,22 +122,32 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Returns without an error only if the subtask does not replicate, when its round is complete.
-    pub(crate) async fn run(mut self) -> Result<()> {
-        let Err(error) = Box::pin(self.turn_until_end()).await else { return Ok(()) };
+    /// Returns the last settings when there is no more work. Without replication, that is when the round is complete.
+    pub(crate) async fn run(mut self) -> Result<Settings> {
+        let error = match Box::pin(self.turn_until_end()).await {
+            Ok(settings) => return Ok(settings),
+            Err(error) => error,
+        };
         let failed = Status { error: Some(error.to_report()), ..self.saved.clone() };
         // The target may be the cause. Then only the worker's own status has the error.
         let _ = self.store.save_status(self.subtask.epoch, &failed).await;
         Err(error)
     }
 
-    async fn turn_until_end(&mut self) -> Result<()> {
+    async fn turn_until_end(&mut self) -> Result<Settings> {
+        let mut worked_at = Instant::now();
         loop {
-            self.step().await?;
+            let settings = self.store.settings().await?;
+            self.step(&settings).await?;
             let is_replicating = self.subtask.is_replicating();
             let is_done = || !self.runs_rounds() || self.ledger.due(Some(self.status.round)).next().is_none();
             if !is_replicating && is_done() {
-                return Ok(());
+                return Ok(settings);
+            }
+            if !self.is_idle() {
+                worked_at = Instant::now();
+            } else if is_replicating && worked_at.elapsed() >= STANDBY_AFTER {
+                return Ok(settings);
             }
             // The result of the last scan is saved at once.
             let (stepped_at, was_scanning) = (Instant::now(), self.jobs.n_scans() > 0);
@@ -153,9 +168,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn step(&mut self) -> Result<()> {
-        let settings = self.store.settings().await?;
-        self.apply(&settings);
+    async fn step(&mut self, settings: &Settings) -> Result<()> {
+        self.apply(settings);
         self.note_detachments();
         if !self.status.is_stopped {
             // Scan the tables in which replication has missed a row. Nobody waits for the reply.
@@ -258,6 +272,12 @@ impl<'a> Session<'a> {
             || self.status.differences.n_open > 0
             || !self.inbox.unanswered.is_empty()
             || (self.runs_rounds() && has_scans())
+    }
+
+    /// Whether only new settings or news from replication can lead to work or to another status.
+    fn is_idle(&self) -> bool {
+        let is_waiting = self.is_urgent || self.status.waiting.is_some();
+        !is_waiting && !self.has_work() && self.jobs.is_empty() && !self.inbox.has_news()
     }
 
     /// Discards the results and the running scans of some tables.

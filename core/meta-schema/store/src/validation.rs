@@ -6,6 +6,7 @@
 //! Masters write the settings and read the results.
 
 mod differences;
+mod overview;
 mod results;
 
 use std::time::Duration;
@@ -24,7 +25,7 @@ use mysql_async::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use self::differences::Selection;
+pub use self::{differences::Selection, overview::Overview};
 use crate::{
     error::StoreError,
     fence::{
@@ -34,6 +35,10 @@ use crate::{
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const SETTINGS: &str = "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";
+
+/// The columns of [`SETTINGS`].
+type SettingsRow = (Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
 
 /// A connection to the validation records of one subtask.
 ///
@@ -91,21 +96,8 @@ impl ValidationStore {
     }
 
     pub async fn settings(&mut self) -> Result<Settings> {
-        type Row = (Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
-        let columns = "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";
-        let row: Option<Row> = self.select(columns, VALIDATION, "").await?.pop();
-        let Some((mode, budget, is_stopped, min_round, is_urgent, cutover, is_cut_over)) = row else {
-            return Ok(Settings::default());
-        };
-        Ok(Settings {
-            mode: mode.as_deref().and_then(Mode::parse),
-            budget: budget.and_then(Budget::from_percent),
-            is_stopped,
-            min_round,
-            is_urgent,
-            is_cut_over,
-            cutover: cutover.map(|text| decode(VALIDATION, "cutover", &text)).transpose()?,
-        })
+        let row: Option<SettingsRow> = self.select(SETTINGS, VALIDATION, "").await?.pop();
+        row.map_or_else(|| Ok(Settings::default()), decode_settings)
     }
 
     /// A running validator notices the change within a second.
@@ -168,7 +160,11 @@ impl ValidationStore {
     /// `rest` follows the condition that selects the subtask's rows.
     async fn select<T: FromRow>(&mut self, columns: &str, table: &str, rest: &str) -> Result<Vec<T>> {
         let sql = format!("SELECT {columns} FROM {} WHERE {} {rest}", self.scope.table(table), self.scope.condition());
-        match limited(typed::rows(&mut self.conn, &sql)).await? {
+        self.rows(&sql).await
+    }
+
+    async fn rows<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
+        match limited(typed::rows(&mut self.conn, sql)).await? {
             // Unknown database, unknown table.
             Err(error) if matches!(error_number::number(&error), Some(1049 | 1146)) => Ok(Vec::new()),
             rows => rows.map_err(Error::query("read the validation records")),
@@ -193,6 +189,19 @@ impl RecordScope {
     fn condition(&self) -> String {
         format!("task = {} AND source = {}", literal(self.subtask.task.as_str()), literal(self.subtask.source.as_str()))
     }
+}
+
+fn decode_settings(row: SettingsRow) -> Result<Settings> {
+    let (mode, budget, is_stopped, min_round, is_urgent, cutover, is_cut_over) = row;
+    Ok(Settings {
+        mode: mode.as_deref().and_then(Mode::parse),
+        budget: budget.and_then(Budget::from_percent),
+        is_stopped,
+        min_round,
+        is_urgent,
+        is_cut_over,
+        cutover: cutover.map(|text| decode(VALIDATION, "cutover", &text)).transpose()?,
+    })
 }
 
 async fn limited<T>(answer: impl Future<Output = T>) -> Result<T> {

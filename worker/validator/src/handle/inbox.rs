@@ -63,6 +63,23 @@ impl Inbox {
         let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;
     }
 
+    /// Whether replication has reported something that a session has to handle, or tables are detached.
+    pub(crate) fn has_news(&self) -> bool {
+        !self.requests.is_empty() || is_news(&self.progress.borrow(), &self.seen_detachments, &self.suspicions)
+    }
+
+    /// Waits until [`has_news`](Self::has_news). A request is left to the next session in `unanswered`. Cancel safe.
+    pub(crate) async fn wait_for_news(&mut self) {
+        let Self { progress, requests, unanswered, seen_detachments, suspicions, .. } = self;
+        let (seen_detachments, suspicions) = (&*seen_detachments, &*suspicions);
+        let reported =
+            async { progress.wait_for(|progress| is_news(progress, seen_detachments, suspicions)).await.is_ok() };
+        tokio::select! {
+            Some(request) = requests.recv() => unanswered.entry(request.table).or_default().push(request.reply),
+            _ = reported => {}
+        }
+    }
+
     /// The tables that need a scan because of new divergences. The caller must request those scans.
     ///
     /// A request restarts the scan of its table, and a table that diverges often would never be finished. So the
@@ -94,5 +111,48 @@ impl Inbox {
             self.seen_detachments.clone_from(&progress.detachments);
         }
         tables
+    }
+}
+
+fn is_news(
+    progress: &Progress,
+    seen_detachments: &BTreeMap<TableName, u64>,
+    suspicions: &BTreeMap<TableName, Suspicion>,
+) -> bool {
+    let is_handled =
+        |table: &TableName, count: u64| suspicions.get(table).is_some_and(|last| last.n_divergences == count);
+    !progress.applied.detached.is_empty()
+        || progress.detachments != *seen_detachments
+        || progress.divergences.iter().any(|(table, count)| !is_handled(table, *count))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::handle::{Applied, Handle};
+
+    #[test]
+    fn a_waiting_validator_is_woken_by_work_and_not_by_progress() {
+        let ((handle, mut inbox), table) = (Handle::new(), TableName::new("shop", "orders"));
+        let is_woken = |inbox: &mut Inbox| inbox.wait_for_news().now_or_never().is_some();
+        handle.set_applied(Applied { prepared: vec!["xid".to_owned()], ..Applied::default() });
+        assert!(!is_woken(&mut inbox));
+
+        handle.suspect(table.clone());
+        assert!(is_woken(&mut inbox));
+        assert_eq!(inbox.take_suspects().len(), 1);
+        assert!(!is_woken(&mut inbox));
+
+        handle.set_applied(Applied { detached: [table.clone()].into(), ..Applied::default() });
+        handle.set_applied(Applied::default());
+        assert!(is_woken(&mut inbox));
+        assert_eq!(inbox.take_detachments().len(), 1);
+        assert!(!is_woken(&mut inbox));
+
+        let _answer = handle.compare(table.clone());
+        assert!(is_woken(&mut inbox));
+        assert!(inbox.unanswered.contains_key(&table));
     }
 }

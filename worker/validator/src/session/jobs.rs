@@ -81,6 +81,10 @@ impl Jobs {
         self.running.values().any(|(kind, _)| kind == wanted)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     pub(super) fn n_scans(&self) -> usize {
         self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. } | JobKind::Bundle { .. })).count()
     }

@@ -99,7 +99,7 @@ impl Selection<'_> {
     }
 }
 
-fn parse_state(text: String) -> Result<DifferenceState> {
+pub(super) fn parse_state(text: String) -> Result<DifferenceState> {
     DifferenceState::parse(&text)
         .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: DIFFERENCE, column: "state", text }))
 }

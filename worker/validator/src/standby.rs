@@ -1,0 +1,52 @@
+//! Waits for work while the validator has no session, and therefore no connection and no timer.
+//!
+//! Work comes from replication through the inbox, or from an operator through the meta tables. All waiting validators
+//! of a process that have the same target share one poll of those tables. If it fails, they open their sessions, which
+//! report the error.
+
+use std::time::Duration;
+
+use dm_config::{SubtaskConfig, db::DbConfig};
+use dm_runtime::shared::{Publisher, Watches};
+use dm_store::validation::{Overview, ValidationStore};
+use dm_validation::record::Settings;
+use tokio::time::{sleep, timeout};
+
+use crate::handle::Inbox;
+
+/// As often as a session reads its settings.
+const PERIOD: Duration = Duration::from_millis(500);
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+/// By target and meta schema.
+static OVERVIEWS: Watches<(DbConfig, String), Option<Overview>> = Watches::new("validation-standby");
+
+/// Returns when a session may have work. `settings` are those under which the last session had none.
+pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mut Inbox) {
+    let key = (config.target.clone(), config.meta_schema.clone());
+    let mut overviews = OVERVIEWS.subscribe(key, |publisher| poll(config.clone(), publisher));
+    let shown_counts = {
+        let status = inbox.status.borrow();
+        status.is_in_use().then_some(status.differences)
+    };
+    let has_changed = |overview: &Overview| {
+        overview.settings(&config.id) != *settings
+            || shown_counts.is_some_and(|shown| shown != overview.difference_counts(&config.id))
+    };
+    let changed = async { overviews.values.wait_for(|found| found.as_ref().is_some_and(has_changed)).await.is_ok() };
+    tokio::select! {
+        _ = changed => {}
+        () = inbox.wait_for_news() => {}
+    }
+}
+
+async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
+    let Ok(mut store) = Box::pin(ValidationStore::connect(&config)).await else { return };
+    while let Ok(Ok(overview)) = timeout(ANSWER_LIMIT, store.overview()).await {
+        // Every waiting validator is woken, so only a change is published.
+        if publisher.values.borrow().as_ref() != Some(&overview) {
+            publisher.values.send_replace(Some(overview));
+        }
+        sleep(PERIOD).await;
+    }
+}
