@@ -46,7 +46,8 @@ impl Throttle {
     /// Applies `settings` at the first poll, and then measures the servers whenever the copy has a [`Pacer`]. To change
     /// the settings, drop the future and call this again.
     ///
-    /// `source` is `None` if the copy reads files. `publish` gets all limits twice a second, the strictest kind first.
+    /// `source` is `None` if the copy reads files. `publish` gets all limits, the strictest kind first: twice a second
+    /// while there are any.
     pub async fn enforce(
         &self,
         settings: &throttle::Throttle,
@@ -64,11 +65,16 @@ impl Throttle {
         }
         self.headroom.0.send_replace(Some(settings.clone()));
         let mut monitor = Monitor::new(settings, source, target, &self.copy);
+        let has_rates = limiters.iter().any(|(.., rate)| rate.rows > 0 || rate.bytes > 0);
         loop {
             let mut gauges = monitor.measure().await;
             gauges.extend(limiters.iter().flat_map(|(work, limiter, _)| limiter.gauges(*work)));
+            let is_idle = !has_rates && gauges.is_empty();
             publish(gauges);
             sleep(INTERVAL).await;
+            if is_idle {
+                self.copy.pacer_created().await;
+            }
         }
     }
 }

@@ -10,7 +10,10 @@ use std::{
 
 use dm_config::task::throttle::Rate;
 use dm_insight::throttle::{Gauge, Measure, Work};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use crate::bucket::Bucket;
 
@@ -30,6 +33,7 @@ struct Shared {
     queue: tokio::sync::Mutex<()>,
     n_pacers: AtomicU64,
     has_new_pacer: AtomicBool,
+    pacer_created: Notify,
     /// Pacers that wait between two statements.
     n_resting: AtomicU64,
 }
@@ -89,6 +93,7 @@ impl Limiter {
     /// Registers a reader of the source.
     pub fn pacer(&self) -> Pacer<'_> {
         self.0.has_new_pacer.store(true, Relaxed);
+        self.0.pacer_created.notify_one();
         Pacer { limiter: self, _registered: Counted::new(&self.0.n_pacers) }
     }
 
@@ -103,6 +108,11 @@ impl Limiter {
     /// Whether a pacer has existed since the last call.
     pub(crate) fn take_usage(&self) -> bool {
         self.0.has_new_pacer.swap(false, Relaxed) || self.0.n_pacers.load(Relaxed) > 0
+    }
+
+    /// Returns when a pacer has been created since the last call.
+    pub(crate) async fn pacer_created(&self) {
+        self.0.pacer_created.notified().await;
     }
 
     /// The readers that may have a statement running in the source.

@@ -59,6 +59,9 @@ const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
 const REFUSED: &str = "The cause has what the target said: fix that there, then `resume-task`.";
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
+/// An applier other than the first closes its connection after this time without a job. The engine prefers the first
+/// one, so the first row after a pause does not wait for a login.
+const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// What an applier is given to do.
 #[derive(Debug)]
@@ -198,12 +201,19 @@ impl ApplierTask {
         self.answer(ApplierAnswer::Opened).await;
         let mut ping = interval(Applier::PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // `None` while the connection is closed for lack of work.
+        let mut worked_at = Some(Instant::now());
         loop {
             tokio::select! {
                 biased;
                 job = jobs.recv() => {
                     let Some(job) = job else { return };
+                    if worked_at.is_none() && let Err(end) = self.open().await {
+                        self.answer(ApplierAnswer::Ended(end)).await;
+                        return;
+                    }
                     let answer = self.act(job).await;
+                    worked_at = Some(Instant::now());
                     let ended = matches!(answer, ApplierAnswer::Ended(_));
                     self.answer(answer).await;
                     if ended {
@@ -211,7 +221,12 @@ impl ApplierTask {
                     }
                     ping.reset();
                 }
-                _ = ping.tick() => {
+                _ = ping.tick(), if worked_at.is_some() => {
+                    if self.applier.number() > 0 && worked_at.is_some_and(|at| at.elapsed() >= IDLE_LIMIT) {
+                        self.applier.disconnect().await;
+                        worked_at = None;
+                        continue;
+                    }
                     self.applier.ping().await;
                     // so a target that was restarted without its last commits is noticed even while the source writes
                     // nothing

@@ -5,6 +5,7 @@
 //! The driver reports that at once, and then closes all appliers, so that the next owner need not wait for them. An
 //! applier first finishes its current job, which may take hours for a DDL; a kill interrupts the wait.
 
+mod activity;
 mod applier_pool;
 mod binlog_connection;
 mod handle;
@@ -44,6 +45,7 @@ use tokio::{
 
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
 use self::{
+    activity::Activity,
     applier_pool::ApplierPool,
     binlog_connection::{BinlogConnection, ConnectionEvent},
     handle::Request,
@@ -58,6 +60,8 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(250);
+/// The lag grows from one tick to the next, and has to stay below a second.
+const IDLE_TICK: Duration = Duration::from_millis(750);
 /// How often the status is reported while a cutover waits for the validator. It adds to the outage.
 const URGENT_REPORT: Duration = Duration::from_millis(5);
 
@@ -190,9 +194,13 @@ impl Driver {
     async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
         let mut timers = [TICK, URGENT_REPORT].map(interval);
         timers.iter_mut().for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
+        let mut activity = Activity::new();
         self.execute()?;
         loop {
             let turn = self.next(stop, &mut timers).await;
+            if matches!(turn, DriverEvent::Request(_) | DriverEvent::ReportDue) {
+                activity.note_work();
+            }
             match turn {
                 DriverEvent::Kill => return Ok(UnitEnd::Drained),
                 DriverEvent::Drain => {
@@ -213,6 +221,11 @@ impl Driver {
                 DriverEvent::Tick => {
                     self.feed(Input::Tick)?;
                     let probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
+                    activity.observe(&probe, &self.engine.counters());
+                    if activity.is_idle() && self.stream == StreamId::MAIN {
+                        let [ticks, _] = &mut timers;
+                        ticks.reset_after(IDLE_TICK);
+                    }
                     self.show(Some(Box::new(probe)));
                     self.mark_probed(Some(clock::wall()));
                 }

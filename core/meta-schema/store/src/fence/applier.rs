@@ -250,18 +250,26 @@ impl Applier {
 
     /// Closes the connection and removes its registration, so that a successor has nothing to kill.
     pub async fn close(mut self) {
-        let Some(mut connected) = self.connected.take() else {
+        self.disconnect().await;
+    }
+
+    /// As [`close`](Self::close), for an applier that may [`open`](Self::open) another connection later.
+    pub async fn disconnect(&mut self) {
+        let Some(ApplierConnection { mut conn, session: registered, .. }) = self.connected.take() else {
             return;
         };
-        let forget = session::forget_sql(&self.target, &connected.session);
+        let forget = session::forget_sql(&self.target, &registered);
         fail_point::pass("close");
         let forgotten = tokio::time::timeout(Self::PING_INTERVAL, async {
-            connected.conn.query_drop(forget).await?;
-            connected.conn.disconnect().await
+            conn.query_drop(forget).await?;
+            conn.disconnect().await
         });
-        if let Ok(Err(error)) = forgotten.await {
-            tracing::debug!(applier = self.applier, %error, "an applier's registration stays");
+        match forgotten.await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => tracing::debug!(applier = self.applier, %error, "an applier's registration stays"),
+            Err(_) => {}
         }
+        self.stale.push(registered);
     }
 
     /// Drops the connection; it has to be killed before the applier writes again.

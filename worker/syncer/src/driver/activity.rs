@@ -1,0 +1,42 @@
+//! Determines whether a stream is idle, so that a worker with hundreds of idle streams wakes them less often.
+//!
+//! Ticks only refresh the status and let time pass in the engine. Events and answers never wait for one.
+
+use std::time::Duration;
+
+use dm_insight::profile::{Probe, ReaderState};
+use dm_replication::engine::Counters;
+use tokio::time::Instant;
+
+/// A stream is idle after this time without work. By then its rates and its profile no longer change.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// When a stream last had work of its own. Transactions that it only skips do not count.
+#[derive(Debug)]
+pub(super) struct Activity {
+    worked_at: Instant,
+    n_applied: u64,
+}
+
+impl Activity {
+    pub(super) fn new() -> Self {
+        Self { worked_at: Instant::now(), n_applied: 0 }
+    }
+
+    pub(super) fn note_work(&mut self) {
+        self.worked_at = Instant::now();
+    }
+
+    /// Takes the state of the engine at each tick.
+    pub(super) fn observe(&mut self, probe: &Probe, counters: &Counters) {
+        let n_applied = counters.n_rows_committed + counters.n_ddls_executed;
+        let has_applied = std::mem::replace(&mut self.n_applied, n_applied) != n_applied;
+        if has_applied || probe.reader != ReaderState::Starved || probe.oldest_uncommitted.is_some() {
+            self.note_work();
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.worked_at.elapsed() >= IDLE_AFTER
+    }
+}
