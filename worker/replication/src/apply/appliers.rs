@@ -252,6 +252,11 @@ impl Appliers {
         })
     }
 
+    /// The newest watermark that a progress row has or is about to get.
+    pub(crate) fn sent(&self) -> Option<&Reached> {
+        self.sent.as_ref()
+    }
+
     /// False while no progress row has a location and none is being written.
     pub fn has_row(&self) -> bool {
         self.sent.is_some()

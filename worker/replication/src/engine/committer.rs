@@ -6,6 +6,7 @@
 
 mod answers;
 mod dispatch;
+mod echoes;
 mod long_ddls;
 
 use std::{
@@ -19,6 +20,7 @@ use dm_row::literal::Dialect;
 use dm_schema::{ObsoleteVersions, StoredTableDef, schema_versions::SchemaVersions};
 
 pub(super) use self::dispatch::IdleProgress;
+use self::echoes::Echoes;
 use super::{
     Blocked, Command, Config, Counters, Reached, Start,
     read::{Ddl, Numbered, Read, Work},
@@ -64,6 +66,7 @@ pub(super) struct Committer {
     suspending: BTreeMap<u16, Vec<TableStream>>,
     /// Committed table definitions and suspensions that `take_committed` has not returned yet.
     committed: Metadata,
+    echoes: Echoes,
     clock: Clock,
     counters: Counters,
     commands: VecDeque<Command>,
@@ -104,6 +107,7 @@ impl Committer {
             keeps_history: true,
             suspending: BTreeMap::new(),
             committed: Metadata::default(),
+            echoes: Echoes::default(),
             clock: Clock::default(),
             counters: Counters::default(),
             commands: VecDeque::new(),
@@ -117,6 +121,7 @@ impl Committer {
             Read::Transaction(numbered) => self.register(numbered),
             Read::Completed { number, transaction } => self.complete(number, transaction),
             Read::Passed(position) => self.watermark.pass(position),
+            Read::Echo(number) => self.echoes.announce(number),
             Read::Learned(table_defs) => self.unsaved.extend(table_defs),
         }
     }
@@ -124,6 +129,7 @@ impl Committer {
     /// Adds a transaction to the watermark and, if it has work, to the graph. `uses` lists its tables and schemas.
     fn register(&mut self, numbered: Numbered) {
         let Numbered { number, boundary, src_ts, work } = numbered;
+        self.echoes.register(number, !matches!(work, Work::Nothing));
         let outcome = match &work {
             Work::Nothing => TransactionOutcome::Committed,
             Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => TransactionOutcome::Pending,

@@ -29,6 +29,8 @@ pub(super) enum Read {
     Completed { number: SequenceNumber, transaction: Transaction },
     /// The source's binlog advanced to here without a transaction.
     Passed(BinlogPosition),
+    /// The transaction that is being read changes the meta tables of some migration.
+    Echo(SequenceNumber),
     /// Table definitions that the next commit of any applier stores.
     Learned(Vec<StoredTableDef>),
 }

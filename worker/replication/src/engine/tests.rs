@@ -382,6 +382,36 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
 }
 
 #[test]
+fn the_progress_of_other_subtasks_alone_is_not_written_down() {
+    let writes_progress = |tables: &[(&str, &str)]| {
+        let mut binlog = Binlog::new(Shape::MariaDb);
+        for &(schema, table) in tables {
+            binlog.begin();
+            binlog.table_map(1, &TableName::new(schema, table), 1);
+            binlog.insert(1, &[vec![Some(1)]]);
+            binlog.commit();
+        }
+        let config = config(Shape::MariaDb);
+        let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
+        let location = script.engine.stream_location().clone();
+        script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
+        for raw in binlog.stream(&location.position) {
+            script.input(Input::RawEvent(raw)).unwrap();
+        }
+        [5_000, 3_600_000].map(|later_ms| {
+            script.log.clear();
+            script.now.0 += later_ms;
+            script.input(Input::Tick).unwrap();
+            script.log.contains("idle low_watermark 2")
+        })
+    };
+    let (echo, filtered) = (("dm_meta", "dm_applier_progress"), ("mysql", "user"));
+    assert_eq!(writes_progress(&[echo, echo]), [false, true]);
+    assert_eq!(writes_progress(&[filtered, echo]), [true, false]);
+    assert_eq!(writes_progress(&[echo, filtered]), [true, false]);
+}
+
+#[test]
 fn the_head_of_a_file_is_older_than_the_data_and_does_not_count() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     // the same logical clock as the first binlog's before its transaction

@@ -284,7 +284,8 @@ impl Committer {
     fn keep_rows_up_to_date(&mut self, now: UnixMillis, idle: IdleProgress) {
         let last = *self.clock.progress_at.get_or_insert(now);
         let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
-        let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms
+        let age_ms = ms_since(last, now);
+        let is_due = (age_ms >= self.config.limits.idle_progress_ms && !self.has_only_echoes(age_ms))
             || self.has_table_defs_beside_slow_piece()
             || (!self.unsaved.is_empty() && self.steps_wait_for_table_defs());
         if !is_wanted && !is_due && self.appliers.has_row() {
@@ -301,6 +302,15 @@ impl Committer {
         self.stored.send(applier, &table_defs);
         self.clock.progress_at = Some(now);
         self.commands.push_back(Command::IdleProgress { applier, batch, progress, table_defs, obsolete });
+    }
+
+    /// Echoes count as progress wherever somebody may wait for the stored watermark: other streams while tables are
+    /// detached, and the validators of the task's other sources.
+    fn has_only_echoes(&self, age_ms: i64) -> bool {
+        !self.keeps_history
+            && self.config.merges.others.rules().is_empty()
+            && self.unsaved.is_empty()
+            && self.appliers.sent().is_some_and(|sent| self.echoes.explain(sent, &self.watermark, age_ms))
     }
 
     /// The run ends: the last report.

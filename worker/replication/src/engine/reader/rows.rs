@@ -185,6 +185,9 @@ impl RowsHandler<'_> {
             return self.kept_rows(RowsEvent { rows, table, routed: &routed, src_ts });
         } else {
             self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
+            if source.is_migration_progress() {
+                self.sequencer.note_echo(self.cursor);
+            }
         }
         Ok(())
     }

@@ -73,6 +73,11 @@ impl Sequencer {
         self.queue.push_back(Read::Learned(learned));
     }
 
+    /// Reports that the current transaction changes the meta tables of some migration.
+    pub(in crate::engine) fn note_echo(&mut self, cursor: &Cursor) {
+        self.queue.push_back(Read::Echo(cursor.number()));
+    }
+
     /// Stores or deletes the events of an XA transaction atomically with the current transaction.
     pub(in crate::engine) fn change_xa(&mut self, change: StoredEvents) {
         self.xa_change = Some(change);
