@@ -72,6 +72,16 @@ pub async fn table_names(conn: &mut Conn) -> Result<Vec<TableEntry>> {
     list(conn, "NULL, 0, 0", None).await
 }
 
+/// The names of the tables and views of one schema. The server opens none of them for this.
+///
+/// # Errors
+/// The query fails.
+pub async fn names_in(conn: &mut Conn, schema: &str) -> Result<Vec<String>> {
+    let sql =
+        format!("SELECT table_name FROM information_schema.tables WHERE table_schema = {}", text::literal(schema));
+    conn.query(sql).await.map_err(Error::query("list tables"))
+}
+
 async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Vec<TableEntry>> {
     let mut sql = format!("SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables");
     match schema {

@@ -3,9 +3,9 @@
 //! A subtask may have several streams, each with a second connection to look ahead for later DDL. All need distinct
 //! ids, because a source disconnects the older of two replicas with the same id.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use dm_config::SubtaskConfig;
+use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_ddl::table::SourceCharsets;
 use dm_fence::StreamId;
 use dm_model::{
@@ -13,6 +13,7 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
+use dm_runtime::shared::Answers;
 use mysql_async::Conn;
 
 use crate::{charsets, log, log_error::of_ours, relayed::RelayLog};
@@ -24,6 +25,11 @@ pub const NO_BINLOG: Code = Code::new(
     Level::High,
     "Please check that the binlog is enabled on the source and that the user may read its status.",
 );
+
+/// Reading the charsets of all databases is slow on a server with many, and its subtasks often start together.
+static DESCRIPTIONS: Answers<DbConfig, Description> = Answers::new();
+
+type Description = (dm_ddl::Capabilities, SourceCharsets, ServerFacts);
 
 /// The source server as it was when this run began.
 #[derive(Debug, Clone)]
@@ -59,13 +65,8 @@ impl Source {
     ) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
         let (capabilities, charsets, facts) = if config.mode.has_source() {
-            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
-            let facts = facts(&mut conn).await?;
-            let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
-            let charsets = charsets::read(&mut conn).await;
-            // if the connection does not close, the server ends it
-            let _ = conn.disconnect().await;
-            (capabilities?, charsets?, facts)
+            let described = DESCRIPTIONS.get(config.from.clone(), Duration::ZERO, Box::pin(describe(&connector)));
+            Arc::unwrap_or_clone(described.await?)
         } else {
             let facts = ServerFacts::offline(config.flavor);
             (dm_mysql::capabilities::of_offline_source(&facts), SourceCharsets::default(), facts)
@@ -203,4 +204,14 @@ impl Source {
         }
         Ok(files.into_iter().map(|file| file.name).collect())
     }
+}
+
+async fn describe(source: &Connector) -> dm_mysql::Result<Description> {
+    let mut conn = source.for_purpose(Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
+    let charsets = charsets::read(&mut conn).await;
+    // if the connection does not close, the server ends it
+    let _ = conn.disconnect().await;
+    Ok((capabilities?, charsets?, facts))
 }

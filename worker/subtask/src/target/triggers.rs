@@ -3,14 +3,16 @@
 //!
 //! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
+use dm_config::db::DbConfig;
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Scope},
     human,
 };
 use dm_mysql::ServerFacts;
+use dm_runtime::shared::Answers;
 use mysql_async::{Conn, prelude::Queryable};
 
 const TRIGGERS: Code = Code::new(
@@ -23,6 +25,12 @@ const TRIGGERS: Code = Code::new(
 );
 /// At most this many triggers are named, the others are counted.
 const MAX_NAMED: usize = 20;
+
+/// All triggers of a target. MariaDB visits every table for this list, so subtasks that start together share it.
+static LISTS: Answers<DbConfig, Vec<Listed>> = Answers::new();
+
+/// The schema and name of a trigger, and those of its table.
+type Listed = (String, String, String, String);
 
 /// Triggers of tables that the task writes to, as `schema.trigger` on `schema.table`.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +47,10 @@ fn named(triggers: &[(TableName, TableName)]) -> String {
     human::first_of(MAX_NAMED, triggers.iter().map(|(trigger, table)| format!("{trigger} on {table}")))
 }
 
-/// The triggers of these tables; `None` when there are none. `server`: the target.
+/// The triggers of these tables; `None` when there are none. `conn` is connected to `db`, the target, which `server` describes.
 pub async fn find(
     conn: &mut Conn,
+    db: &DbConfig,
     targets: &BTreeSet<TableName>,
     server: &ServerFacts,
 ) -> dm_mysql::Result<Option<Triggers>> {
@@ -52,11 +61,11 @@ pub async fn find(
     let targets: BTreeSet<TableName> = targets.iter().map(spelled).collect();
     let sql = "SELECT trigger_schema, trigger_name, event_object_schema, event_object_table FROM information_schema.triggers \
                WHERE trigger_schema NOT IN ('mysql', 'sys') ORDER BY 1, 2";
-    let all: Vec<(String, String, String, String)> = conn
-        .query(sql)
+    let all = LISTS
+        .get(db.clone(), Duration::ZERO, conn.query::<Listed, _>(sql))
         .await
         .map_err(|source| dm_mysql::Error::Query { doing: "read the target's triggers", source })?;
-    let of_ours = all.into_iter().filter_map(|(schema, name, table_schema, table)| {
+    let of_ours = all.iter().cloned().filter_map(|(schema, name, table_schema, table)| {
         let table = TableName::new(table_schema, table);
         targets.contains(&spelled(&table)).then(|| (TableName::new(schema, name), table))
     });

@@ -2,21 +2,31 @@
 //!
 //! The catalog describes the source as it is now, which may be later than the location that replication starts from.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
+use dm_config::db::DbConfig;
 use dm_model::{
     TableName,
     error::{Coded, Report, Retry},
 };
-use dm_mysql::{foreign_keys, schema, time_zone::system_time_zone};
+use dm_mysql::{
+    foreign_keys,
+    schema::{self, TableEntry},
+    time_zone::system_time_zone,
+};
 use dm_replication::{
     engine::{Merges, Views},
     merges::repeated_targets,
 };
+use dm_runtime::shared::Answers;
 use dm_subtask::{
     end::{EarlyEnd, Failure},
     ownership::Ownership,
 };
+
+/// By configuration, and whether foreign keys are needed. The server opens every table for these lists, so subtasks that
+/// start together share them.
+static CATALOGS: Answers<(DbConfig, bool), Catalog> = Answers::new();
 
 pub(crate) struct SourceTables {
     /// The tables that the task's block and allow lists let through.
@@ -33,20 +43,31 @@ pub(crate) struct SourceTables {
     pub(crate) views: Views,
 }
 
+/// The part of [`SourceTables`] that does not depend on the task's rules.
+struct Catalog {
+    entries: Vec<TableEntry>,
+    children: Vec<TableName>,
+    source_zone: Vec<String>,
+}
+
 impl SourceTables {
     /// # Errors
     /// The source does not answer, or the task's routes cannot be applied to one of its tables.
     pub(crate) async fn read(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let Ownership { config, rules, context, .. } = ownership;
-        // Errors are returned only after the disconnect, so that the server does not count an aborted connection.
-        let mut conn = ownership.source.check_connection().await?;
-        let entries = schema::table_names(&mut conn).await;
-        let source_zone = system_time_zone(&mut conn).await;
         let needs_foreign_keys = ownership.applies_cascades() || config.is_sharded();
-        let children = if needs_foreign_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
-        let _closed = conn.disconnect().await;
-
-        let entries = entries?;
+        let key = (ownership.source.connector.config().clone(), needs_foreign_keys);
+        let read = Box::pin(async {
+            // Errors are returned only after the disconnect, so that the server does not count an aborted connection.
+            let mut conn = ownership.source.check_connection().await?;
+            let entries = schema::table_names(&mut conn).await;
+            let source_zone = system_time_zone(&mut conn).await;
+            let children = if needs_foreign_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
+            let _closed = conn.disconnect().await;
+            Ok::<_, dm_mysql::Error>(Catalog { entries: entries?, children: children?, source_zone: source_zone? })
+        });
+        let catalog = CATALOGS.get(key, Duration::ZERO, read).await?;
+        let Catalog { entries, children, source_zone } = &*catalog;
         let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
         let (mut replicated, mut targets) = (Vec::new(), Vec::new());
         for entry in entries {
@@ -54,7 +75,7 @@ impl SourceTables {
                 let routed = rules.router.route_table(&entry.name, context.id.source.as_str());
                 let routed = routed.map_err(|error| Failure::new(Report::of(&error as &dyn Coded, Retry::Never)))?;
                 targets.push(routed.table);
-                replicated.push(entry.name);
+                replicated.push(entry.name.clone());
             }
         }
         let merges = Merges {
@@ -64,6 +85,6 @@ impl SourceTables {
             ..Merges::default()
         };
         let targets = BTreeSet::from_iter(targets);
-        Ok(Self { replicated, merges, targets, children: children?, source_zone: source_zone?, views })
+        Ok(Self { replicated, merges, targets, children: children.clone(), source_zone: source_zone.clone(), views })
     }
 }

@@ -116,9 +116,10 @@ pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Registe
     if facts.is_tidb {
         return kill_by_alias(conn, session).await;
     }
-    if !is_there(conn, session).await? {
-        return Ok(());
-    }
+    if is_there(conn, session).await? { kill_by_id(conn, session).await } else { Ok(()) }
+}
+
+async fn kill_by_id(conn: &mut Conn, session: &RegisteredSession) -> Result<()> {
     match conn.query_drop(format!("KILL {}", session.connection)).await {
         Ok(()) => Ok(()),
         Err(error) => match error_number::number(&error) {
@@ -178,9 +179,16 @@ async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<(
 ///
 /// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the connection still sends.
 pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<bool> {
-    kill(conn, facts, session).await?;
+    if facts.is_tidb {
+        return kill_by_alias(conn, session).await.map(|()| true);
+    }
+    // The connections of a worker that was killed are gone, and each look at the processlist visits all others.
+    if !is_there(conn, session).await? {
+        return Ok(true);
+    }
+    kill_by_id(conn, session).await?;
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
-    while !facts.is_tidb && is_there(conn, session).await? {
+    while is_there(conn, session).await? {
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
         }

@@ -181,8 +181,7 @@ const COLUMNS: [(&str, &str); 16] = [
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = dm_model::name::quote_identifier(meta_schema);
-    let present: Vec<String> =
-        schema::tables(conn, Some(meta_schema)).await?.into_iter().map(|entry| entry.name.table).collect();
+    let present = schema::names_in(conn, meta_schema).await?;
     if present.is_empty() {
         let sql = format!("CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
         match conn.query_drop(&sql).await {

@@ -62,7 +62,9 @@ pub async fn write(
 ) -> Result<TrailingCopyOutcome> {
     let mut conn = target.connector().connect().await?;
     let table = SYNCER.name(target);
-    if !exists(&mut conn, &table).await? {
+    // Asking the catalog takes longer the more databases and tasks the target has.
+    let is_readable = execute(&mut conn, &format!("SELECT 1 FROM {table} LIMIT 0")).await.is_ok();
+    if !is_readable && !exists(&mut conn, &table).await? {
         let options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
         execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
     }
