@@ -21,6 +21,7 @@ use dm_runtime::{
 };
 use dm_subtask::{lock_client, lock_client::LockClient, status::Board};
 use futures::FutureExt;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -46,6 +47,11 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     dm_mysql::password::allow(&config.allowed_passwords);
     dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
+    // A subtask needs several file descriptors for its runtime and its connections, and the usual soft limit is 1,024.
+    let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, max)| setrlimit(Resource::RLIMIT_NOFILE, max, max));
+    if let Err(error) = raised {
+        warn!(%error, "cannot raise the limit of open files");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     let ended = runtime.block_on(run(config, tls, secret_key));
     // blocking calls of libraries must not keep the process alive
