@@ -88,7 +88,6 @@ mod repair;
 mod scan;
 mod servers;
 mod session;
-mod standby;
 mod subtask;
 mod target_watch;
 
@@ -101,7 +100,10 @@ use dm_validation::record::Settings;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use self::{error::Error, session::Session};
+use self::{
+    error::Error,
+    session::{Session, standby},
+};
 pub use self::{
     handle::{Applied, Handle, Inbox},
     hold::{HoldRequest, RepairTarget, RepairWrite},

@@ -9,6 +9,7 @@ mod events;
 mod jobs;
 mod other_writers;
 mod schedule;
+pub(crate) mod standby;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
