@@ -46,8 +46,9 @@ impl Heartbeat {
     /// The login fails in a way that needs an operator.
     #[allow(clippy::result_large_err, reason = "an error comes once in a run")]
     pub async fn start(connector: &Connector) -> std::result::Result<Self, Report> {
-        let mut pulse =
-            HEARTBEATS.subscribe(connector.config().clone(), |publisher| keep_beating(connector.clone(), publisher));
+        let connector = connector.without_function_check();
+        let key = connector.config().clone();
+        let mut pulse = HEARTBEATS.subscribe(key, |publisher| keep_beating(connector, publisher));
         let _is_running = pulse.values.wait_for(|pulse| !matches!(pulse, Pulse::Connecting)).await.is_ok();
         if let Pulse::Refused(report) = &*pulse.values.borrow() {
             return Err(Report::clone(report));
