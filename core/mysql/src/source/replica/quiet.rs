@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use dm_model::BinlogPosition;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -17,8 +18,14 @@ use crate::{
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// An event that was written just before the source answered may still be on its way.
 const DELIVERY: Duration = Duration::from_secs(1);
-/// Where an event's header has the offset of the event's end.
+/// Where an event's header has the event's type, the ID of its server, and the offset of its end.
+const TYPE_FIELD: usize = 4;
+const SERVER_ID_FIELD: usize = 5;
 const END_FIELD: usize = 13;
+const ROTATE_EVENT: u8 = 4;
+/// Where a rotate event has the name of the next file. A checksum may follow the name.
+const FILE_FIELD: usize = 27;
+const CHECKSUM_BYTES: usize = 4;
 
 /// How far a stream has come, and the server that knows whether there is more.
 #[derive(Debug)]
@@ -26,18 +33,31 @@ pub(super) struct QuietSource {
     source: Connector,
     /// The low 32 bits of the offset, as in an event's header.
     received: u32,
+    /// The last rotate event, which names the server and the file of `received`. Every stream begins with one.
+    rotate: Vec<u8>,
 }
 
 impl QuietSource {
     /// For a stream that begins at `offset`.
     pub(super) fn new(source: &Connector, offset: u64) -> Self {
-        Self { source: source.for_purpose(Purpose::Check), received: offset as u32 }
+        Self { source: source.for_purpose(Purpose::Check), received: offset as u32, rotate: Vec::new() }
     }
 
     /// Takes every event of the stream. Artificial events have no offset.
     pub(super) fn observe(&mut self, event: &[u8]) {
-        let end = event.get(END_FIELD..).and_then(<[u8]>::first_chunk).map(|end| u32::from_le_bytes(*end));
-        self.received = end.filter(|end| *end != 0).unwrap_or(self.received);
+        self.received = field(event, END_FIELD).filter(|end| *end != 0).unwrap_or(self.received);
+        if event.get(TYPE_FIELD) == Some(&ROTATE_EVENT) {
+            self.rotate = event.to_vec();
+        }
+    }
+
+    /// Whether the stream has come to `end` in the binlog of this server. The offset alone does not show that, because
+    /// all files without a transaction end at the same one.
+    pub(super) fn is_at(&self, server_id: u32, end: &BinlogPosition) -> bool {
+        let after_name = self.rotate.get(FILE_FIELD..).and_then(|name| name.strip_prefix(end.file.as_bytes()));
+        field(&self.rotate, SERVER_ID_FIELD) == Some(server_id)
+            && after_name.is_some_and(|rest| rest.is_empty() || rest.len() == CHECKSUM_BYTES)
+            && end.offset as u32 == self.received
     }
 
     /// Waits until the next packet begins to arrive.
@@ -75,6 +95,10 @@ impl QuietSource {
         let facts = facts(&mut conn).await?;
         let end = schema::binlog_status(&mut conn, &facts).await?;
         let _closed = conn.disconnect().await;
-        Ok(end.is_some_and(|end| end.position.offset as u32 == self.received))
+        Ok(end.is_some_and(|end| self.is_at(facts.server_id, &end.position)))
     }
+}
+
+fn field(event: &[u8], at: usize) -> Option<u32> {
+    event.get(at..)?.first_chunk().map(|bytes| u32::from_le_bytes(*bytes))
 }

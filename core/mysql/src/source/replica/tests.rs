@@ -71,6 +71,28 @@ async fn silence_is_an_error_if_the_source_does_not_confirm_that_it_is_quiet() {
 }
 
 #[test]
+fn the_same_offset_in_another_file_or_server_is_not_the_end_of_a_stream() {
+    let event = |kind: u8, end: u32, body: &[u8]| {
+        let mut event = vec![0, 0, 0, 0, kind, 7, 0, 0, 0, 0, 0, 0, 0];
+        event.extend(end.to_le_bytes());
+        event.extend([0, 0]);
+        event.extend(body);
+        event
+    };
+    let source = Connector::new(&dm_config::db::DbConfig::default(), crate::Purpose::Check);
+    let at = |file: &str, offset: u64| dm_model::BinlogPosition::new(file, offset);
+    for rotate in ["positionbin.000001", "positionbin.000001CRC!"] {
+        let mut quiet = QuietSource::new(&source, FIRST_OFFSET);
+        quiet.observe(&event(4, 0, rotate.as_bytes()));
+        quiet.observe(&event(161, 385, &[]));
+        assert!(quiet.is_at(7, &at("bin.000001", 385)));
+        assert!(!quiet.is_at(7, &at("bin.000001", 500)));
+        assert!(!quiet.is_at(7, &at("bin.000002", 385)));
+        assert!(!quiet.is_at(8, &at("bin.000001", 385)));
+    }
+}
+
+#[test]
 fn refusals_are_read_with_and_without_a_state() {
     let said = |packet: &[u8]| match refusal(packet) {
         Some(mysql_async::Error::Server(said)) => Some((said.code, said.state, said.message)),
