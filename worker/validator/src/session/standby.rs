@@ -10,6 +10,7 @@ use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_runtime::shared::{Publisher, Watches};
 use dm_store::validation::{Overview, ValidationStore};
 use dm_validation::record::Settings;
+use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 
 use crate::handle::Inbox;
@@ -41,12 +42,18 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
 }
 
 async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
-    let Ok(mut store) = Box::pin(ValidationStore::connect(&config)).await else { return };
-    while let Ok(Ok(overview)) = timeout(ANSWER_LIMIT, store.overview()).await {
-        // Every waiting validator is woken, so only a change is published.
-        if publisher.values.borrow().as_ref() != Some(&overview) {
-            publisher.values.send_replace(Some(overview));
+    while let Ok(mut store) = Box::pin(ValidationStore::connect(&config)).await {
+        loop {
+            let Ok(Ok(overview)) = timeout(ANSWER_LIMIT, store.overview()).await else { return };
+            // Every waiting validator is woken, so only a change is published.
+            if publisher.values.borrow().as_ref() != Some(&overview) {
+                publisher.values.send_replace(Some(overview));
+            }
+            sleep(PERIOD).await;
+            // After a failover, the address may have led a new subscriber to another server than this connection's.
+            if publisher.joined.notified().now_or_never().is_some() {
+                break;
+            }
         }
-        sleep(PERIOD).await;
     }
 }
