@@ -9,13 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_config::{SubtaskConfig, subtask::Rules};
+use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
 
 use dm_feed::Source;
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{Location, Pauses, error::Retry};
 use dm_mysql::{Connector, Purpose, capabilities, facts};
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
+use dm_runtime::shared::Answers;
 use dm_store::fence::{
     Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over, task_fact,
 };
@@ -144,6 +145,8 @@ impl Ownership {
 async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
+    /// Subtasks that start together share the lists of collations and the probes of the parser.
+    static SUPPORTED: Answers<DbConfig, Capabilities> = Answers::new();
     let mut n_tries = 0;
     let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
     let (present, n_known, supported) = loop {
@@ -152,8 +155,12 @@ async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) 
             let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
             let present = async {
                 let present = appliers_present(&mut conn, target).await?;
-                let facts = facts(&mut conn).await?;
-                let supported = capabilities::of_target(&mut conn, &facts).await?;
+                let ask = Box::pin(async {
+                    let facts = facts(&mut conn).await?;
+                    capabilities::of_target(&mut conn, &facts).await
+                });
+                let key = target.connector().config().clone();
+                let supported = Arc::unwrap_or_clone(SUPPORTED.get(key, Duration::ZERO, ask).await?);
                 Ok::<_, dm_mysql::Error>((present, task_fact::load(&mut conn, target).await?.n_appliers, supported))
             }
             .await;

@@ -26,8 +26,9 @@ const TRIGGERS: Code = Code::new(
 /// At most this many triggers are named, the others are counted.
 const MAX_NAMED: usize = 20;
 
-/// All triggers of a target. MariaDB visits every table for this list, so subtasks that start together share it.
-static LISTS: Answers<DbConfig, Vec<Listed>> = Answers::new();
+/// All triggers of a target, by configuration and server UUID. MariaDB visits every table for this list, so subtasks that
+/// start together share it.
+static LISTS: Answers<(DbConfig, String), Vec<Listed>> = Answers::new();
 
 /// The schema and name of a trigger, and those of its table.
 type Listed = (String, String, String, String);
@@ -62,7 +63,7 @@ pub async fn find(
     let sql = "SELECT trigger_schema, trigger_name, event_object_schema, event_object_table FROM information_schema.triggers \
                WHERE trigger_schema NOT IN ('mysql', 'sys') ORDER BY 1, 2";
     let all = LISTS
-        .get(db.clone(), Duration::ZERO, conn.query::<Listed, _>(sql))
+        .get((db.clone(), server.server_uuid.clone()), Duration::ZERO, conn.query::<Listed, _>(sql))
         .await
         .map_err(|source| dm_mysql::Error::Query { doing: "read the target's triggers", source })?;
     let of_ours = all.iter().cloned().filter_map(|(schema, name, table_schema, table)| {
