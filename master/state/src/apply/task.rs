@@ -332,7 +332,7 @@ impl StateUpdate<'_> {
         }
         let ids: BTreeSet<_> = sources.into_iter().map(|source| SubtaskId::new(task.clone(), source)).collect();
         let unknown: Vec<_> =
-            ids.iter().filter(|id| !self.state.subtasks.contains_key(*id)).map(|id| id.source.clone()).collect();
+            ids.iter().filter(|id| !self.state.subtasks.contains_key(id)).map(|id| id.source.clone()).collect();
         if unknown.is_empty() {
             Ok(ids.into_iter().collect())
         } else {

@@ -89,7 +89,7 @@ pub(crate) fn suggested(
     verbs.sort_by_key(|(at, verb)| (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at));
     // With the position, a click on an outdated page cannot affect a later statement.
     let position =
-        BinlogPosition::parse(&parts.position).map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default();
+        BinlogPosition::parse(parts.position).map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default();
     let id = proposed_repair(&error.workaround);
     let action = |verb: &'static Verb| {
         let verb = if verb.name == REPAIR.name && id.is_none() { &REPAIR_ALL } else { verb };
