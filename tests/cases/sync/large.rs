@@ -17,7 +17,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{self, Bench},
+    fixture::{self, Bench, Run},
     on_pairs,
 };
 
@@ -255,6 +255,23 @@ async fn rotated_and_stored(bench: &Bench) -> Result<String> {
     Ok(file)
 }
 
+/// Begins a run, and waits until its stream has reached the end of the binlog. A stream that starts by GTID after a
+/// rotation skips the empty file with the rotate event, and so has no reason to store a position.
+async fn begin_streaming(bench: &Bench) -> Result<Run> {
+    let conn = bench.source.session().await?;
+    let at_the_end = format!(
+        "SELECT id FROM information_schema.processlist WHERE id > {} AND state LIKE '%has sent all binlog%'",
+        conn.id()
+    );
+    let run = bench.begin().await?;
+    wait::until("the stream has reached the end", Duration::from_secs(40), || async {
+        Ok(bench.source.session().await?.query_first::<u64, _>(&at_the_end).await?)
+    })
+    .await?;
+    conn.disconnect().await?;
+    Ok(run)
+}
+
 async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(mut bench: Bench) -> Result<()> {
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
@@ -278,7 +295,7 @@ async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(mut bench
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
     bench.source.purge_binlogs_to(&file).await?;
-    let run = bench.begin().await?;
+    let run = begin_streaming(&bench).await?;
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
     bench.source.purge_binlogs_to(&file).await?;
