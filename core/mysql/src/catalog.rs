@@ -6,3 +6,4 @@ pub mod grants;
 pub mod probe;
 pub mod schema;
 pub mod scratch_schema;
+pub mod selected_schemas;

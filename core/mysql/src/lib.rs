@@ -18,7 +18,9 @@ pub mod text;
 pub mod tls;
 mod wire;
 
-pub use catalog::{capabilities, foreign_keys, grants, probe, schema, scratch_schema};
+pub use catalog::{
+    capabilities, foreign_keys, grants, probe, schema, scratch_schema, selected_schemas::SelectedSchemas,
+};
 pub use connector::{Connector, addresses, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
 pub use error::{Error, redact, workaround};
 pub use error_number::retry;

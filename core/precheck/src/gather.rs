@@ -13,8 +13,8 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain, privilege::Grants};
-use dm_mysql::{Connector, Error, Purpose, ServerFacts, capabilities, facts, grants, schema, xa};
-use dm_rules::block_allow::DEFAULT_META_SCHEMA;
+use dm_mysql::{Connector, Error, Purpose, SelectedSchemas, ServerFacts, capabilities, facts, grants, schema, xa};
+use dm_rules::block_allow::{DEFAULT_META_SCHEMA, is_meta_schema};
 use dm_store::{ddl_jobs, fence::FenceTarget};
 use dm_translate::Capabilities;
 use tokio::time::timeout;
@@ -157,7 +157,12 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
-        let mut entries = schema::table_names(&mut conn).await?;
+        let all_schemas = schema::schemas(&mut conn).await?;
+        // Routes may take single tables out of a database that has the name of the meta schema.
+        let may_have_tables =
+            |name: &&String| rules.block_allow.allows_schema(name) || is_meta_schema(name, &subtask.meta_schema);
+        let selected = SelectedSchemas::from_iter(all_schemas.iter().filter(may_have_tables));
+        let mut entries = selected.table_names(&mut conn).await?;
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {
             name.schema != DEFAULT_META_SCHEMA
@@ -191,7 +196,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads definitions");
             }
         }
-        for name in schema::schemas(&mut conn).await? {
+        for name in all_schemas {
             // Other checks report a wrong route and missing privileges.
             if rules.block_allow.allows_schema(&name)
                 && let Ok(target) = rules.router.route_schema(&name)
@@ -228,9 +233,13 @@ async fn look_at_target(
         0 => name.clone(),
         _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
     };
+    let schemas = schema::schemas(&mut conn).await?;
+    let wanted_schemas = BTreeSet::from_iter(wanted.iter().map(|name| name.schema.to_lowercase()));
+    let selected =
+        SelectedSchemas::from_iter(schemas.iter().filter(|name| wanted_schemas.contains(&name.to_lowercase())));
     // Asked first, because each missing table would cost a round trip.
     let existing: BTreeSet<TableName> =
-        schema::table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
+        selected.table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
     let mut tables = BTreeMap::new();
     let wanted: BTreeSet<&TableName> = wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
     steps.expect_more(wanted.len());
@@ -242,12 +251,11 @@ async fn look_at_target(
     }
     let spellings: BTreeMap<TableName, TableName> = tables.keys().map(|name| (fold(name), name.clone())).collect();
     let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
-    for (table, trigger) in schema::triggers(&mut conn).await? {
+    for (table, trigger) in selected.triggers(&mut conn).await? {
         if let Some(name) = spellings.get(&fold(&table)) {
             triggers.entry(name.clone()).or_default().push(trigger);
         }
     }
-    let schemas = schema::schemas(&mut conn).await?;
     let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
     Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })

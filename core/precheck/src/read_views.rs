@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
 use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
 use dm_model::{TableName, human::bytes, privilege::Duty, server::check::full_row_logging};
-use dm_mysql::{Connector, Purpose, Result, schema};
+use dm_mysql::{Connector, Purpose, Result, SelectedSchemas};
 
 use crate::{gather::GatheredSource, verdict::Finding};
 
@@ -28,8 +28,8 @@ pub(super) async fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> R
 
 pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<CopiedTable>> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-    let sizes =
-        BTreeMap::from_iter(schema::tables(&mut conn, None).await?.into_iter().map(|it| (it.name, it.data_bytes)));
+    let schemas = SelectedSchemas::from_iter(source.tables.iter().map(|table| &table.name.schema));
+    let sizes = BTreeMap::from_iter(schemas.tables(&mut conn).await?.into_iter().map(|it| (it.name, it.data_bytes)));
     let _closed = conn.disconnect().await;
     let keys = match foreign_key_checks(&subtask.target.session) {
         Some(_) => ForeignKeys::Checked,

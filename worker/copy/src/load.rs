@@ -84,9 +84,7 @@ async fn prepare(
 ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
     let mut to = run.target_conn().await?;
     let targets: BTreeSet<TableName> = tables.values().map(|routed| routed.target.table.clone()).collect();
-    if let Some(found) =
-        triggers::find(&mut to, &run.ownership.config.target, &targets, &run.ownership.takeover.facts).await?
-    {
+    if let Some(found) = triggers::find(&mut to, &targets, &run.ownership.takeover.facts).await? {
         return Err(Error::from(found).into());
     }
     let mut wanted = Vec::new();

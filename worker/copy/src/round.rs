@@ -102,9 +102,7 @@ impl<'a> Round<'a> {
         // It is idle while the source's tables are split. A lost connection shows in the next query.
         let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
         let targets = view.table_defs.keys().map(|it| view.tables[it].target.table.clone()).collect();
-        if let Some(found) =
-            triggers::find(&mut to, &self.ownership.config.target, &targets, &self.ownership.takeover.facts).await?
-        {
+        if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
             return Err(Error::from(found).into());
         }
         let mut writer = self.writer(0)?;

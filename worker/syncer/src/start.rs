@@ -133,7 +133,7 @@ impl EngineStart {
         let detached = table_defs::load_tables(&mut conn, target).await?;
         let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
-        let triggers = triggers::find(&mut conn, &config.target, &targets, &takeover.facts).await;
+        let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
         let _closed = conn.disconnect().await;
 
         // A trigger on a target table would fire for replicated rows, and make changes that the source did not make.

@@ -21,6 +21,10 @@ pub const SYSTEM_SCHEMAS: [&str; 8] = [
     "__recycle_bin__",
 ];
 
+/// The columns of a listing that give [`TableEntry`] its engine and estimates.
+pub(super) const WITH_DETAILS: &str = "engine, COALESCE(table_rows, 0), COALESCE(data_length, 0)";
+pub(super) const WITHOUT_DETAILS: &str = "NULL, 0, 0";
+
 /// A table of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableEntry {
@@ -61,7 +65,7 @@ pub async fn schemas(conn: &mut Conn) -> Result<Vec<String>> {
 
 /// Tables and views of all schemas but the server's own, or of one schema.
 pub async fn tables(conn: &mut Conn, schema: Option<&str>) -> Result<Vec<TableEntry>> {
-    list(conn, "engine, COALESCE(table_rows, 0), COALESCE(data_length, 0)", schema).await
+    list(conn, WITH_DETAILS, schema).await
 }
 
 /// As [`tables`] for all schemas, without engines and estimates, for which the server would open every table.
@@ -69,7 +73,7 @@ pub async fn tables(conn: &mut Conn, schema: Option<&str>) -> Result<Vec<TableEn
 /// # Errors
 /// The query fails.
 pub async fn table_names(conn: &mut Conn) -> Result<Vec<TableEntry>> {
-    list(conn, "NULL, 0, 0", None).await
+    list(conn, WITHOUT_DETAILS, None).await
 }
 
 /// The names of the tables and views of one schema. The server opens none of them for this.
@@ -82,7 +86,7 @@ pub async fn names_in(conn: &mut Conn, schema: &str) -> Result<Vec<String>> {
     conn.query(sql).await.map_err(Error::query("list tables"))
 }
 
-async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Vec<TableEntry>> {
+pub(super) async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Vec<TableEntry>> {
     let mut sql = format!("SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables");
     match schema {
         Some(schema) => {
@@ -106,13 +110,6 @@ async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Ve
             data_bytes,
         })
         .collect())
-}
-
-/// The names of all triggers that the user may see, with their tables.
-pub async fn triggers(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
-    let sql = "SELECT event_object_schema, event_object_table, trigger_name FROM information_schema.triggers";
-    let rows: Vec<(String, String, String)> = conn.query(sql).await.map_err(Error::query("read the triggers"))?;
-    Ok(rows.into_iter().map(|(schema, table, trigger)| (TableName::new(schema, table), trigger)).collect())
 }
 
 /// The CREATE TABLE statement; `None` when there is no such table.

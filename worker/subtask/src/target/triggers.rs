@@ -3,17 +3,15 @@
 //!
 //! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use dm_config::db::DbConfig;
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Scope},
     human,
 };
-use dm_mysql::ServerFacts;
-use dm_runtime::shared::Answers;
-use mysql_async::{Conn, prelude::Queryable};
+use dm_mysql::{SelectedSchemas, ServerFacts};
+use mysql_async::Conn;
 
 const TRIGGERS: Code = Code::new(
     60055,
@@ -25,13 +23,6 @@ const TRIGGERS: Code = Code::new(
 );
 /// At most this many triggers are named, the others are counted.
 const MAX_NAMED: usize = 20;
-
-/// All triggers of a target, by configuration and server UUID. MariaDB visits every table for this list, so subtasks that
-/// start together share it.
-static LISTS: Answers<(DbConfig, String), Vec<Listed>> = Answers::new();
-
-/// The schema and name of a trigger, and those of its table.
-type Listed = (String, String, String, String);
 
 /// Triggers of tables that the task writes to, as `schema.trigger` on `schema.table`.
 #[derive(Debug, thiserror::Error)]
@@ -48,10 +39,9 @@ fn named(triggers: &[(TableName, TableName)]) -> String {
     human::first_of(MAX_NAMED, triggers.iter().map(|(trigger, table)| format!("{trigger} on {table}")))
 }
 
-/// The triggers of these tables; `None` when there are none. `conn` is connected to `db`, the target, which `server` describes.
+/// The triggers of these tables; `None` when there are none. `conn` is connected to the target, which `server` describes.
 pub async fn find(
     conn: &mut Conn,
-    db: &DbConfig,
     targets: &BTreeSet<TableName>,
     server: &ServerFacts,
 ) -> dm_mysql::Result<Option<Triggers>> {
@@ -60,16 +50,9 @@ pub async fn find(
         _ => TableName::new(table.schema.to_lowercase(), table.table.to_lowercase()),
     };
     let targets: BTreeSet<TableName> = targets.iter().map(spelled).collect();
-    let sql = "SELECT trigger_schema, trigger_name, event_object_schema, event_object_table FROM information_schema.triggers \
-               WHERE trigger_schema NOT IN ('mysql', 'sys') ORDER BY 1, 2";
-    let all = LISTS
-        .get((db.clone(), server.server_uuid.clone()), Duration::ZERO, conn.query::<Listed, _>(sql))
-        .await
-        .map_err(|source| dm_mysql::Error::Query { doing: "read the target's triggers", source })?;
-    let of_ours = all.iter().cloned().filter_map(|(schema, name, table_schema, table)| {
-        let table = TableName::new(table_schema, table);
-        targets.contains(&spelled(&table)).then(|| (TableName::new(schema, name), table))
-    });
+    let schemas = SelectedSchemas::from_iter(targets.iter().map(|table| &table.schema));
+    let of_ours = schemas.triggers(conn).await?.into_iter().filter(|(table, _)| targets.contains(&spelled(table)));
+    let of_ours = of_ours.map(|(table, name)| (TableName::new(table.schema.clone(), name), table));
     let found: Vec<_> = of_ours.collect();
     Ok((!found.is_empty()).then_some(Triggers(found)))
 }

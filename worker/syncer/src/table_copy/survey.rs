@@ -30,9 +30,7 @@ impl CopyJob {
         let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
         let mut conn = self.connect().await?;
         let targets = self.order.tables.iter().map(|due| due.target.table.clone()).collect();
-        if let Some(found) =
-            triggers::find(&mut conn, &self.ownership.config.target, &targets, &self.ownership.takeover.facts).await?
-        {
+        if let Some(found) = triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await? {
             return Err(Report::of(&found, Retry::Never).into());
         }
         let detached = table_stream::load_of_task(&mut conn, fence).await?;
