@@ -13,8 +13,9 @@ use std::{
 use dm_model::{SubtaskId, error::Chain};
 use dm_raft::ProposeError;
 use dm_state::{
-    Command,
+    Command, State,
     command::{ProgressReport, ReportProgress},
+    record::Subtask,
 };
 use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
@@ -55,7 +56,17 @@ impl ProgressQueue {
         }
     }
 
-    fn drain(&self) -> Vec<ProgressReport> {
+    /// Counts the progress in `state` as written. Otherwise a new leader would write that of every subtask again, as
+    /// soon as the workers report to it. Must be called before anything is drained.
+    pub(crate) fn inherit(&self, state: &State) {
+        let mut sent = BTreeMap::new();
+        for subtask in state.subtasks() {
+            sent.extend(written(subtask).map(|report| (subtask.id.clone(), report)));
+        }
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).sent = sent;
+    }
+
+    pub(crate) fn drain(&self) -> Vec<ProgressReport> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let reports = std::mem::take(&mut waiting.reports);
         waiting.sent.extend(reports.clone());
@@ -72,11 +83,30 @@ impl ProgressQueue {
     }
 }
 
+/// The report that would change nothing in `subtask`. There is none while a takeover is pending, because a report with
+/// the former owner's watermark completes it.
+fn written(subtask: &Subtask) -> Option<ProgressReport> {
+    if subtask.unfenced.is_some() || subtask.take_over {
+        return None;
+    }
+    let progress = subtask.progress.as_ref()?;
+    Some(ProgressReport {
+        subtask: subtask.id.clone(),
+        epoch: progress.epoch,
+        stage: progress.stage,
+        unit: progress.unit,
+        low_watermark: progress.low_watermark.clone(),
+        chunks: progress.chunks,
+        finished: subtask.finished,
+    })
+}
+
 fn is_urgent(sent: &ProgressReport, new: &ProgressReport) -> bool {
     sent.epoch != new.epoch || sent.stage != new.stage || sent.unit != new.unit || sent.finished != new.finished
 }
 
 pub(crate) async fn run(leading: Arc<LeaderState>) {
+    leading.progress.inherit(&leading.cluster.local());
     let mut complaint = None;
     loop {
         tokio::select! {

@@ -11,7 +11,7 @@ use dm_state::{
 };
 
 use super::*;
-use crate::leader::assignments;
+use crate::{leader::assignments, leader_state::progress::ProgressQueue};
 
 const SESSION: SessionId = SessionId(3);
 
@@ -186,6 +186,29 @@ fn a_leaving_worker_releases_what_it_reports_no_more_without_being_told() {
     let release = [Command::Release(Release { subtask: id(), epoch })];
     assert_eq!(commands(&state, SESSION, &leaving(&[]), &BTreeMap::new()), release);
     assert_eq!(commands(&state, SessionId(77), &leaving(&[]), &BTreeMap::new()), [], "it is not its subtask");
+}
+
+#[test]
+fn a_new_leader_writes_only_progress_that_the_state_lacks() {
+    let mut state = state();
+    let epoch = owner(&state);
+    let at = |state: &State, sequence_number: u64| {
+        let low_watermark = Some(WatermarkRecord { sequence_number, location: Location::default() });
+        let observed = ObservedSubtask { stage: Some(Stage::Running), low_watermark, ..report(epoch) };
+        progress(state, SESSION, &heartbeat(0, &[observed]))
+    };
+    let n_written = |state: &State, sequence_number: u64| {
+        let queue = ProgressQueue::default();
+        queue.inherit(state);
+        for report in at(state, sequence_number) {
+            queue.put(report);
+        }
+        queue.drain().len()
+    };
+    assert_eq!(n_written(&state, 5), 1);
+    let reports = at(&state, 5);
+    run(&mut state, Command::ReportProgress(dm_state::command::ReportProgress { reports }));
+    assert_eq!((n_written(&state, 5), n_written(&state, 6)), (0, 1));
 }
 
 #[test]
