@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::resume_unwind,
     sync::Arc,
     time::Duration,
 };
@@ -17,7 +18,8 @@ use dm_runtime::clock;
 use dm_state::{Command, Rejection, State, command::DeleteMeta};
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    task::spawn_blocking,
+    time::{Instant, MissedTickBehavior, interval_at},
 };
 use tracing::warn;
 
@@ -51,14 +53,17 @@ struct TrackedTimeline {
 
 /// Runs until the leadership ends. Publishes the keys of the timelines with unsent events to `outbox`.
 pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, outbox: watch::Sender<Vec<String>>) {
-    let mut recorder = Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
-    let mut ticks = interval(PERIOD);
+    // A new leader has no reports to observe until the workers have found it.
+    let mut ticks = interval_at(Instant::now() + PERIOD, PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut was_failing = false;
     let rounds = async {
+        let mut recorder = Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
         loop {
             ticks.tick().await;
-            let failure = propose_all(&leading, recorder.round(&leading)).await;
+            let Some((returned, commands)) = round_off_runtime(recorder, Arc::clone(&leading)).await else { return };
+            recorder = returned;
+            let failure = propose_all(&leading, commands).await;
             if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
                 warn!(error = %Chain(error), "cannot record the timeline");
             }
@@ -67,6 +72,20 @@ pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, out
         }
     };
     leading.cancel.run_until_cancelled(rounds).await;
+}
+
+/// A round visits every subtask, so it must not hold up the threads that serve the ports. `None`: the runtime is
+/// shutting down.
+async fn round_off_runtime(mut recorder: Recorder, leading: Arc<LeaderState>) -> Option<(Recorder, Vec<Command>)> {
+    let round = spawn_blocking(move || {
+        let commands = recorder.round(&leading);
+        (recorder, commands)
+    });
+    match round.await {
+        Ok(done) => Some(done),
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => None,
+    }
 }
 
 /// Returns the last error.
