@@ -115,6 +115,7 @@ impl WorkerCollector {
                 (*label, value)
             })
             .collect();
+        let labels = joined(labels);
         let out = out.encode_family(&labels)?;
         match value {
             MetricValue::Gauge(value) => ConstGauge::<f64>::new(*value).encode(out),
@@ -122,6 +123,28 @@ impl WorkerCollector {
             MetricValue::Histogram(histogram) => histogram.encode(out),
         }
     }
+}
+
+/// Encodes all labels but the last into the name of the last, which the encoder writes unchanged. The encoder would
+/// otherwise escape and write each label again for every bucket, and buckets are nearly all lines of a scrape.
+fn joined(mut labels: Vec<(&'static str, String)>) -> Vec<(String, String)> {
+    let Some((last_name, last_value)) = labels.pop() else { return Vec::new() };
+    let mut text = String::new();
+    for (name, value) in &labels {
+        text.push_str(name);
+        text.push_str("=\"");
+        for character in value.chars() {
+            match character {
+                '\\' => text.push_str("\\\\"),
+                '"' => text.push_str("\\\""),
+                '\n' => text.push_str("\\n"),
+                other => text.push(other),
+            }
+        }
+        text.push_str("\",");
+    }
+    text.push_str(last_name);
+    vec![(text, last_value)]
 }
 
 fn type_of(series: &Series) -> MetricType {

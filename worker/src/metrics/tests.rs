@@ -79,6 +79,17 @@ fn id(source: &str) -> SubtaskId {
 }
 
 #[test]
+fn every_label_value_is_escaped_once() {
+    let (metrics, board) = process();
+    board.open(id("s1"), Epoch(7), 1);
+    for (_, cell) in board.cells() {
+        cell.metrics().add("syncer_added_jobs_total", &["insert", "q_0", "a\"b\\c\nd", "e\"f"], 1);
+    }
+    let text = metrics.render();
+    assert!(text.contains(r#",worker="w1",target_schema="a\"b\\c\nd",target_table="e\"f"} 1"#), "{text}");
+}
+
+#[test]
 fn the_first_scrape_has_every_series_of_the_spec() {
     let (metrics, board) = process();
     board.open(id("s1"), Epoch(7), 1).update(|view| {
