@@ -2,9 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use dm_tests::{http, wait};
-use tokio::time::sleep;
+use anyhow::{Context, Result, ensure};
+use dm_tests::wait;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
 use super::{
     deployment::{Fleet, Task},
@@ -84,11 +88,25 @@ async fn get(addrs: &[String], path: &str, expected: &str) -> Result<Vec<Duratio
     let mut times = Vec::new();
     for addr in addrs {
         let begun = Instant::now();
-        let answer = http::get_within(RECOVERY_LIMIT, addr, path).await?;
+        let bytes = timeout(RECOVERY_LIMIT, download(addr, path)).await.context("wait for a page")??;
         times.push(begun.elapsed());
-        ensure!(answer.is_ok() && answer.body.contains(expected), "{addr}{path} lacks `{expected}`: {}", answer.head);
+        let answer = String::from_utf8_lossy(&bytes);
+        let (head, body) = answer.split_once("\r\n\r\n").context("read the head of a page")?;
+        let is_ok = head.split(' ').nth(1) == Some("200");
+        ensure!(is_ok && body.contains(expected), "{addr}{path} lacks `{expected}`: {head}");
     }
     Ok(times)
+}
+
+/// The whole answer, not decoded: a scrape has many megabytes, and decoding them is not the server's time.
+async fn download(addr: &str, path: &str) -> Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(addr).await?;
+    // With this version, the body does not come in chunks.
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut bytes = Vec::new();
+    stream.read_to_end(&mut bytes).await?;
+    Ok(bytes)
 }
 
 pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<()> {
