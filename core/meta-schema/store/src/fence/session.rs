@@ -100,14 +100,25 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Re
         .collect()
 }
 
-/// Whether the server still has the connection under our user. A connection of another user has reused the id.
-async fn is_there(conn: &mut Conn, session: &RegisteredSession) -> Result<bool> {
+/// Those of `sessions` that the server no longer has under our user. A connection of another user has reused the id.
+///
+/// The server visits all its connections for this, however few are asked for.
+pub(crate) async fn gone(conn: &mut Conn, mut sessions: Vec<RegisteredSession>) -> Result<Vec<RegisteredSession>> {
+    if sessions.is_empty() {
+        return Ok(sessions);
+    }
+    let ids: Vec<String> = sessions.iter().map(|session| session.connection.to_string()).collect();
     let sql = format!(
-        "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {} AND user = SUBSTRING_INDEX(USER(), '@', 1)",
-        session.connection
+        "SELECT id FROM information_schema.processlist WHERE id IN ({}) AND user = SUBSTRING_INDEX(USER(), '@', 1)",
+        ids.join(", ")
     );
-    let count: Option<u64> = conn.query_first(sql).await.map_err(Error::query("read the processlist"))?;
-    Ok(count.unwrap_or(0) > 0)
+    let present: Vec<u64> = conn.query(sql).await.map_err(Error::query("read the processlist"))?;
+    sessions.retain(|session| !present.contains(&session.connection));
+    Ok(sessions)
+}
+
+async fn is_there(conn: &mut Conn, session: &RegisteredSession) -> Result<bool> {
+    Ok(gone(conn, vec![session.clone()]).await?.is_empty())
 }
 
 /// Kills the connection if it exists. It is no error when it is gone or may not be killed: the caller checks whether it
@@ -182,7 +193,6 @@ pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session:
     if facts.is_tidb {
         return kill_by_alias(conn, session).await.map(|()| true);
     }
-    // The connections of a worker that was killed are gone, and each look at the processlist visits all others.
     if !is_there(conn, session).await? {
         return Ok(true);
     }

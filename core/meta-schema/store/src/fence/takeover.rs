@@ -125,6 +125,9 @@ struct TakeoverConnection {
     session: RegisteredSession,
     /// Locked rows without a checksum.
     unsummed: Vec<Unsummed>,
+    /// Registered connections that were missing from the processlist, as all are after a worker was killed. An ended
+    /// connection never returns, so they need no further look.
+    gone: Vec<RegisteredSession>,
 }
 
 impl TakeoverRun<'_> {
@@ -137,6 +140,7 @@ impl TakeoverRun<'_> {
         };
         let done = match step {
             TakeoverStep::ReadSessions => at.sessions(self.target).await.map(TakeoverAnswer::Sessions),
+            TakeoverStep::Kill(victim) if at.gone.contains(&victim) => Ok(TakeoverAnswer::Killed),
             TakeoverStep::Kill(victim) => {
                 session::kill(&mut at.conn, &at.facts, &victim).await.map(|()| TakeoverAnswer::Killed)
             }
@@ -145,6 +149,7 @@ impl TakeoverRun<'_> {
                 at.claim(self.target, self.options.slicing, n_rows, &insert).await
             }
             TakeoverStep::RollBack => query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack),
+            TakeoverStep::End(victim, KillMethod::Kill) if at.gone.contains(&victim) => Ok(TakeoverAnswer::Gone),
             TakeoverStep::End(victim, KillMethod::Kill) => session::kill_and_wait(&mut at.conn, &at.facts, &victim)
                 .await
                 .map(|gone| if gone { TakeoverAnswer::Gone } else { TakeoverAnswer::StillThere }),
@@ -203,8 +208,13 @@ impl TakeoverRun<'_> {
         };
         match connected.await {
             Ok((conn, facts, session)) => {
-                self.connected =
-                    Some(TakeoverConnection { conn, facts, session: session.clone(), unsummed: Vec::new() });
+                self.connected = Some(TakeoverConnection {
+                    conn,
+                    facts,
+                    session: session.clone(),
+                    unsummed: Vec::new(),
+                    gone: Vec::new(),
+                });
                 Ok(TakeoverAnswer::Connected(session))
             }
             Err(error) => match error.retry() {
@@ -244,6 +254,10 @@ impl TakeoverConnection {
             // There, `session::kill` itself spares a connection that executes a DDL.
             return Ok(sessions);
         }
+        let is_unknown = |it: &RegisteredSession| it.connection != self.session.connection && !self.gone.contains(it);
+        let unknown: Vec<RegisteredSession> = sessions.iter().filter(|it| is_unknown(it)).cloned().collect();
+        let gone = session::gone(&mut self.conn, unknown).await?;
+        self.gone.extend(gone);
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| intent.state == IntentState::Sent && intent.is_continued(low_watermark));
