@@ -6,13 +6,17 @@
 //! the same server. Without GTIDs there is no other way. With GTIDs it is needed, too: after a reset the server assigns
 //! the same GTIDs again, and they look like the old ones as soon as there are as many.
 
+use std::time::Duration;
+
 use dm_binlog::{Body, Decoder, EventType};
+use dm_config::db::DbConfig;
 use dm_feed::{Source, start_time};
 use dm_fence::Resume;
 use dm_model::{
-    Flavor,
+    Flavor, UnixMillis,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
+use dm_runtime::shared::Answers;
 use dm_store::fence::task_fact::BinlogFileIdentity;
 use tracing::info;
 
@@ -24,6 +28,9 @@ const RESET: Code = Code::new(
     "The source's binlogs were reset, or it is another server now: make source and target equal and start over with \
      `start-task --start-time` or `--remove-meta`.",
 );
+
+/// By configuration and file name. Each answer takes a binlog stream, so subtasks that start together share it.
+static FIRST_TIMES: Answers<(DbConfig, String), UnixMillis> = Answers::new();
 
 /// Compares the stored identity with the source's files. Returns the identity that has to be stored, if it is a new
 /// one.
@@ -63,8 +70,14 @@ pub(crate) async fn check(
 async fn created(source: &Source, file: &str) -> Result<i64, Report> {
     // A relay log that is not being written has not noticed a reset.
     let server = source.without_relay();
-    let source = if server.log_files().await?.iter().any(|name| name == file) { &server } else { source };
-    Ok(start_time::first_time(source, file).await?.0 / 1000)
+    let is_on_server = server.log_files().await?.iter().any(|name| name == file);
+    let first_time = if is_on_server {
+        let key = (server.connector.config().clone(), file.to_owned());
+        *FIRST_TIMES.get(key, Duration::ZERO, Box::pin(start_time::first_time(&server, file))).await?
+    } else {
+        start_time::first_time(source, file).await?
+    };
+    Ok(first_time.0 / 1000)
 }
 
 /// Detects a reset between two connections of a running stream. Each connection begins with a rotate event, which names

@@ -31,6 +31,9 @@ static DESCRIPTIONS: Answers<DbConfig, Description> = Answers::new();
 
 type Description = (dm_ddl::Capabilities, SourceCharsets, ServerFacts);
 
+/// The server's UUID and its binlog files. Every start asks for them.
+static LOG_FILES: Answers<DbConfig, (String, Vec<schema::BinlogFile>)> = Answers::new();
+
 /// The source server as it was when this run began.
 #[derive(Debug, Clone)]
 pub struct Source {
@@ -187,13 +190,14 @@ impl Source {
 
     /// The names of the binlog files on the server or in the relay log, oldest first.
     pub async fn log_files(&self) -> Result<Vec<String>, Report> {
-        let asked = async {
+        let ask = Box::pin(async {
             let mut conn = self.check_connection().await?;
             let answer = (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
             let _ = conn.disconnect().await;
-            Ok(answer)
-        };
-        let (current, mut files) = asked.await.map_err(of_ours)?;
+            Ok::<_, dm_mysql::Error>(answer)
+        });
+        let answer = LOG_FILES.get(self.connector.config().clone(), Duration::ZERO, ask).await.map_err(of_ours)?;
+        let (current, mut files) = Arc::unwrap_or_clone(answer);
         let server = self.server.as_ref().unwrap_or(&current);
         if *server != current {
             files.clear();
