@@ -6,8 +6,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, error::Scope};
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{Connector, Purpose, SelectedSchemas, schema};
 use dm_precheck::gather::meta_tables;
+use dm_rules::block_allow::is_meta_schema;
 use dm_store::fence::{current_table_def, table_stream::detached_tables};
 use tokio::time::timeout;
 
@@ -17,7 +18,18 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The tables that the source has now and that the subtask takes in, without those of online schema change tools.
 pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let listed = timeout(LIMIT, Box::pin(async { Inspector::connect(&subtask.from).await?.tables().await })).await;
+    let block_allow = subtask.rules()?.block_allow;
+    let list = async {
+        let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+        let mut schemas = schema::schemas(&mut conn).await?;
+        // Routes may take single tables out of a database that has the name of the meta schema.
+        schemas.retain(|name| block_allow.allows_schema(name) || is_meta_schema(name, &subtask.meta_schema));
+        let selected = SelectedSchemas::from_iter(&schemas);
+        let entries = selected.table_names(&mut conn).await;
+        let _closed = conn.disconnect().await;
+        entries
+    };
+    let listed = timeout(LIMIT, Box::pin(list)).await;
     let entries = listed
         .map_err(|_| Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
