@@ -33,7 +33,7 @@ pub(crate) async fn respond(master: &dyn Master, request: Request<'_>) -> Respon
         }
         (Err(Failure::NotFound), _) => Response::empty(404),
         (Err(Failure::Command(text)), _) => Response::error(400, &text),
-        (Err(Failure::Denied(error)), _) => Response::error(error.http_status, &error.message),
+        (Err(Failure::Refused(error)), _) => Response::error(error.http_status, &error.message),
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the handler of an operation works with: the checked request, and typed access to the master's commands.
 
-use dm_proto::pb;
+use dm_proto::{error_text, pb};
 use prost::Message;
 use serde_json::Value;
 
@@ -17,7 +17,9 @@ pub(super) type Outcome<T = Value> = Result<T, Failure>;
 pub(super) enum Failure {
     /// The text of an error, with its code if it has one.
     Command(String),
-    Denied(RpcError),
+    /// The request had no effect, because its caller lacks a role or the master is overloaded. DM answers every other
+    /// failure with status 400.
+    Refused(RpcError),
     NotFound,
 }
 
@@ -133,7 +135,9 @@ pub(super) fn on_all_sources(sources: Vec<pb::CommonWorkerResponse>) -> Outcome<
 
 impl From<RpcError> for Failure {
     fn from(error: RpcError) -> Self {
-        if matches!(error.http_status, 401 | 403) { Self::Denied(error) } else { Self::Command(error.message) }
+        const OVERLOADED: u32 = 60327;
+        let is_refused = matches!(error.http_status, 401 | 403) || error_text::code(&error.message) == Some(OVERLOADED);
+        if is_refused { Self::Refused(error) } else { Self::Command(error.message) }
     }
 }
 
