@@ -6,9 +6,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, error::Scope};
-use dm_mysql::{Connector, Purpose, SelectedSchemas, schema};
+use dm_mysql::{Connector, Purpose, SelectedSchemas};
 use dm_precheck::gather::meta_tables;
-use dm_rules::block_allow::is_meta_schema;
 use dm_store::fence::{current_table_def, table_stream::detached_tables};
 use tokio::time::timeout;
 
@@ -21,10 +20,7 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
     let block_allow = subtask.rules()?.block_allow;
     let list = async {
         let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-        let mut schemas = schema::schemas(&mut conn).await?;
-        // Routes may take single tables out of a database that has the name of the meta schema.
-        schemas.retain(|name| block_allow.allows_schema(name) || is_meta_schema(name, &subtask.meta_schema));
-        let selected = SelectedSchemas::from_iter(&schemas);
+        let selected = SelectedSchemas::matching(&mut conn, |name| block_allow.selects_schema(name)).await?;
         let entries = selected.table_names(&mut conn).await;
         let _closed = conn.disconnect().await;
         entries

@@ -21,7 +21,7 @@ use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 pub use self::scanner::Scanner;
 use crate::{
-    Connector, Error, Purpose, Result, ServerFacts, SingleStatement,
+    Connector, Error, Purpose, Result, SelectedSchemas, ServerFacts, SingleStatement,
     catalog::schema::{self, TableEntry},
     facts, grants, replica_status,
 };
@@ -57,6 +57,15 @@ impl Inspector {
 
     pub async fn tables(&mut self) -> Result<Vec<TableEntry>> {
         limited(schema::tables(&mut self.conn, None)).await
+    }
+
+    /// As [`Self::tables`], for at least the schemas for which `is_wanted` holds.
+    ///
+    /// # Errors
+    /// A query fails or times out.
+    pub async fn tables_of(&mut self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<TableEntry>> {
+        let schemas = limited(SelectedSchemas::matching(&mut self.conn, is_wanted)).await?;
+        limited(schemas.tables(&mut self.conn)).await
     }
 
     /// As [`Self::tables`], without engines and estimates. For those, MariaDB opens every view, which can run a stored

@@ -14,7 +14,7 @@ use dm_ddl::{
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain, privilege::Grants};
 use dm_mysql::{Connector, Error, Purpose, SelectedSchemas, ServerFacts, capabilities, facts, grants, schema, xa};
-use dm_rules::block_allow::{DEFAULT_META_SCHEMA, is_meta_schema};
+use dm_rules::block_allow::DEFAULT_META_SCHEMA;
 use dm_store::{ddl_jobs, fence::FenceTarget};
 use dm_translate::Capabilities;
 use tokio::time::timeout;
@@ -158,10 +158,8 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let all_schemas = schema::schemas(&mut conn).await?;
-        // Routes may take single tables out of a database that has the name of the meta schema.
-        let may_have_tables =
-            |name: &&String| rules.block_allow.allows_schema(name) || is_meta_schema(name, &subtask.meta_schema);
-        let selected = SelectedSchemas::from_iter(all_schemas.iter().filter(may_have_tables));
+        let selected =
+            SelectedSchemas::from_iter(all_schemas.iter().filter(|name| rules.block_allow.selects_schema(name)));
         let mut entries = selected.table_names(&mut conn).await?;
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {

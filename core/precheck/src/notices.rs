@@ -9,7 +9,7 @@ use dm_model::{
     TableName, human,
     privilege::{Databases, Duty, Grants},
 };
-use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, source::retention};
+use dm_mysql::{Connector, Purpose, Result, SelectedSchemas, inspector::Inspector, source::retention};
 
 use crate::{
     gather::GatheredSource,
@@ -24,7 +24,8 @@ pub(super) const RETENTION: &str = "binlog retention";
 pub(super) async fn objects(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
     let mut databases: Vec<&str> = source.schemas.iter().map(|schema| schema.name.as_str()).collect();
     databases.sort_unstable();
-    let mut objects = Inspector::connect(&subtask.from).await?.objects().await?;
+    let selected = SelectedSchemas::from_iter(source.schemas.iter().map(|schema| &schema.name));
+    let mut objects = Inspector::connect(&subtask.from).await?.objects_of(&selected).await?;
     objects.retain(|(kind, name)| kind != "sequence" && databases.binary_search(&name.schema.as_str()).is_ok());
     // Only a task that replicates ends with a cutover.
     let severity = if subtask.mode.has_sync() { CheckState::Success } else { CheckState::Warn };

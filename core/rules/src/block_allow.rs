@@ -116,7 +116,9 @@ impl BlockAllowList {
         })
     }
 
-    fn selects_schema(&self, schema: &str) -> bool {
+    /// Whether any table of the schema can be allowed. Unlike [`allows_schema`](Self::allows_schema), it includes a
+    /// database with the name of the meta schema, out of which routes may take single tables.
+    pub fn selects_schema(&self, schema: &str) -> bool {
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(schema));
         if is_system_schema(schema) || any(&self.except_dbs) {
             return false;

@@ -12,7 +12,11 @@ use std::{
 use dm_copy_plan::revision::SameTable;
 use dm_feed::Source;
 use dm_model::{Flavor, TableName};
-use dm_mysql::{Connector, schema::innodb_name, text::literal};
+use dm_mysql::{
+    Connector, SelectedSchemas,
+    schema::{TableEntry, innodb_name},
+    text::literal,
+};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::Mutex;
 use tracing::debug;
@@ -48,11 +52,14 @@ impl TableIdentity {
     }
 }
 
-/// All tables as they are now. `conn` must not have a view.
-pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
-    let sql = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema \
-               NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
-    let times: Vec<(String, String, Option<String>)> = conn.query(sql).await.map_err(Error::Read)?;
+/// All tables in the schemas of `listed`, as they are now. `conn` must not have a view.
+pub(super) async fn all(conn: &mut Conn, listed: &[TableEntry]) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
+    const TIMES: &str = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables";
+    let schemas = SelectedSchemas::from_iter(listed.iter().map(|entry| &entry.name.schema));
+    let mut times: Vec<(String, String, Option<String>)> = Vec::new();
+    for condition in schemas.conditions("table_schema") {
+        times.append(&mut conn.query(format!("{TIMES} WHERE {condition}")).await.map_err(Error::Read)?);
+    }
     let numbers = numbers(conn).await.map_err(Error::Read)?;
     let identity = |(schema, table, created): (String, String, Option<String>)| {
         let table = TableName { schema, table };

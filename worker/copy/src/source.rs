@@ -17,7 +17,10 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::TableName;
-use dm_mysql::schema::{self, TableEntry};
+use dm_mysql::{
+    SelectedSchemas,
+    schema::{self, TableEntry},
+};
 use dm_rules::online_ddl::{OnlineDdl, TableKind};
 use dm_subtask::target::is_not_transactional;
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
@@ -35,7 +38,8 @@ pub(super) async fn list(
     rules: &Rules,
     online_ddl: Option<&OnlineDdl>,
 ) -> Result<Vec<TableEntry>, Error> {
-    let all = schema::tables(conn, None).await?;
+    let selected = selected_schemas(conn, rules).await?;
+    let all = selected.tables(conn).await?;
     let is_real = |entry: &TableEntry| {
         online_ddl.is_none_or(|patterns| match patterns.kind(&entry.name.table) {
             TableKind::Real => true,
@@ -46,6 +50,11 @@ pub(super) async fn list(
         .into_iter()
         .filter(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name) && is_real(entry))
         .collect())
+}
+
+/// The schemas in which the rules can include a table. A server may have those of a thousand other tasks.
+pub(super) async fn selected_schemas(conn: &mut Conn, rules: &Rules) -> Result<SelectedSchemas, Error> {
+    Ok(SelectedSchemas::matching(conn, |name| rules.block_allow.selects_schema(name)).await?)
 }
 
 /// Schemas that the rules include: tables may be created in them later.

@@ -106,7 +106,9 @@ pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: 
         return Ok(());
     }
     let is_replicated = |name: &TableName| ownership.rules.block_allow.allows_table(name);
-    for entry in schema::table_names(from).await?.iter().filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name)) {
+    let selected = source::selected_schemas(from, &ownership.rules).await?;
+    for entry in selected.table_names(from).await?.iter().filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name))
+    {
         let target = target_of(ownership, &entry.name);
         if !has_sequences(&ownership.takeover.facts) {
             warn!(sequence = %entry.name, "the target has no sequences: this one is left out");

@@ -168,7 +168,9 @@ impl Round<'_> {
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
-        let tables = self.route(source::list(conn, rules, online_ddl.as_ref()).await?, identity::all(conn).await?)?;
+        let entries = source::list(conn, rules, online_ddl.as_ref()).await?;
+        let identities = identity::all(conn, &entries).await?;
+        let tables = self.route(entries, identities)?;
         if source.facts.lower_case_table_names == 0 {
             return Ok(tables);
         }

@@ -253,7 +253,8 @@ async fn list_shards(
     kept: &BTreeSet<TableName>,
     source: &mut Connection,
 ) -> Result<Vec<(Shard, u64, u64)>> {
-    let (listed, rules) = (source.tables().await?, config.rules()?);
+    let rules = config.rules()?;
+    let listed = source.tables(&rules).await?;
     let migrated = config.taken_in(listed.iter().filter(|it| it.is_table()).map(|it| it.name.clone()))?;
     let mut shards = Vec::new();
     for table in listed.into_iter().filter(|it| migrated.contains(&it.name)) {

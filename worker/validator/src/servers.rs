@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use dm_config::db::DbConfig;
+use dm_config::{db::DbConfig, subtask::Rules};
 use dm_model::{BinlogPosition, Flavor, Location, TableName};
 use dm_mysql::{
     ServerFacts,
@@ -155,8 +155,12 @@ impl Connection {
         self.execute(isolation.statement()).await
     }
 
-    pub(crate) async fn tables(&mut self) -> Result<Vec<TableEntry>> {
-        self.inspector.tables().await.map_err(|error| self.error(error))
+    /// At least the tables that `rules` include.
+    pub(crate) async fn tables(&mut self, rules: &Rules) -> Result<Vec<TableEntry>> {
+        self.inspector
+            .tables_of(|schema| rules.block_allow.selects_schema(schema))
+            .await
+            .map_err(|error| self.error(error))
     }
 
     pub(crate) async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {

@@ -25,6 +25,24 @@ impl<'a> FromIterator<&'a String> for SelectedSchemas {
 }
 
 impl SelectedSchemas {
+    /// Those of the server's schemas for which `is_wanted` holds. The server opens none of them for this.
+    ///
+    /// # Errors
+    /// The query fails.
+    pub async fn matching(conn: &mut Conn, is_wanted: impl Fn(&str) -> bool) -> Result<Self> {
+        let all = schema::schemas(conn).await?;
+        Ok(Self(all.into_iter().filter(|name| is_wanted(name)).collect()))
+    }
+
+    /// The conditions on `column`, a schema name of `information_schema`, for one query each.
+    pub fn conditions(&self, column: &str) -> Vec<String> {
+        let condition = |scope: Option<&str>| match scope {
+            Some(name) => format!("{column} = {}", text::literal(name)),
+            None => format!("{column} NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"),
+        };
+        self.scopes().into_iter().map(condition).collect()
+    }
+
     /// As [`schema::tables`].
     ///
     /// # Errors
@@ -47,14 +65,10 @@ impl SelectedSchemas {
     /// A query fails.
     pub async fn triggers(&self, conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
         let mut triggers = Vec::new();
-        for scope in self.scopes() {
-            let condition = match scope {
-                Some(name) => format!("= {}", text::literal(name)),
-                None => "NOT IN ('mysql', 'sys')".to_owned(),
-            };
+        for condition in self.conditions("event_object_schema") {
             let sql = format!(
                 "SELECT event_object_schema, event_object_table, trigger_name FROM information_schema.triggers \
-                 WHERE event_object_schema {condition} ORDER BY 1, 3"
+                 WHERE {condition} ORDER BY 1, 3"
             );
             let rows: Vec<(String, String, String)> =
                 conn.query(sql).await.map_err(Error::query("read the triggers"))?;

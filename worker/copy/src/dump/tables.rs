@@ -98,7 +98,7 @@ async fn read_tables(
     create_times: &Arc<CreateTimes>,
 ) -> Result<Vec<SourceTable>, Error> {
     let entries = source::list(conn, &resolved.rules, resolved.online_ddl.as_ref()).await?;
-    let mut identities = identity::all(conn).await?;
+    let mut identities = identity::all(conn, &entries).await?;
     let mut tables = Vec::with_capacity(entries.len());
     let names: Vec<&TableName> = entries.iter().map(|entry| &entry.name).collect();
     let ignored = &resolved.rules.ignored_columns;
