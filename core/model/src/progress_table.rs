@@ -7,7 +7,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 16] = [
+const OURS: [&str; 17] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -18,6 +18,7 @@ const OURS: [&str; 16] = [
     "dm_merged_table",
     "dm_table_copy",
     "dm_table_check",
+    "dm_copy_incident",
     "dm_kept_rows",
     "dm_deferred_index",
     "dm_prepared_transaction",

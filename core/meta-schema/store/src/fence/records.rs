@@ -1,6 +1,7 @@
 //! What a subtask stores in the meta tables under the fence, mostly one module per table.
 
 pub mod chunk;
+pub mod copy_incident;
 pub mod current_table_def;
 pub mod deferred_index;
 pub mod kept_rows;

@@ -20,6 +20,7 @@ pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
 pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
+pub const COPY_INCIDENT: &str = "dm_copy_incident";
 pub const KEPT_ROWS: &str = "dm_kept_rows";
 pub const VALIDATION: &str = "dm_validation";
 pub const VALIDATION_TABLE: &str = "dm_validation_table";
@@ -27,7 +28,7 @@ pub const DIFFERENCE: &str = "dm_validation_difference";
 pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
 /// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target tables.
-pub const ALL: [&str; 15] = [
+pub const ALL: [&str; 16] = [
     PROGRESS,
     SESSION,
     INTENT,
@@ -39,13 +40,14 @@ pub const ALL: [&str; 15] = [
     MERGED_TABLE,
     TABLE_COPY,
     TABLE_CHECK,
+    COPY_INCIDENT,
     KEPT_ROWS,
     VALIDATION,
     VALIDATION_TABLE,
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 16] = [
+const COLUMNS: [(&str, &str); 17] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -141,6 +143,12 @@ const COLUMNS: [(&str, &str); 16] = [
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
   sequence_number BIGINT UNSIGNED NOT NULL,
   PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        COPY_INCIDENT,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  incident VARCHAR(32), n_times INT UNSIGNED NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table, incident)",
     ),
     (
         KEPT_ROWS,

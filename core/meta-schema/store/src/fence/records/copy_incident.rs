@@ -1,0 +1,78 @@
+//! Counts what has happened to tables while they were being copied (`dm_copy_incident`, ADR 102).
+//!
+//! The counts are kept apart from the chunks, because they must outlive a restart of the table's copy.
+
+use std::collections::BTreeMap;
+
+use dm_model::TableName;
+use dm_mysql::{Error, Result, text::literal};
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use crate::fence::{FenceTarget, SqlWrite, row::column, tables::COPY_INCIDENT};
+
+/// An event that changes how a table is copied, or which rows it has afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Incident {
+    /// A DDL that the target did not execute has removed rows from the source before they were copied.
+    RemovedRows,
+    /// A filter ignores deletes, and rows were read from a later view than the first.
+    UnfilteredDeletes,
+    /// The same for inserts.
+    UnfilteredInserts,
+    /// The same for updates.
+    UnfilteredUpdates,
+    /// A foreign-key cascade has restarted the table's copy.
+    CascadeRestart,
+}
+
+/// How often each incident has happened to each source table.
+pub type Incidents = BTreeMap<(TableName, Incident), u32>;
+
+impl Incident {
+    const ALL: [Self; 5] = [
+        Self::RemovedRows,
+        Self::UnfilteredDeletes,
+        Self::UnfilteredInserts,
+        Self::UnfilteredUpdates,
+        Self::CascadeRestart,
+    ];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::RemovedRows => "removed rows",
+            Self::UnfilteredDeletes => "unfiltered deletes",
+            Self::UnfilteredInserts => "unfiltered inserts",
+            Self::UnfilteredUpdates => "unfiltered updates",
+            Self::CascadeRestart => "cascade restart",
+        }
+    }
+}
+
+/// Counts one incident. It must commit with its effect, or before it.
+pub fn add(target: &FenceTarget, table: &TableName, incident: Incident) -> SqlWrite {
+    SqlWrite::new(format!(
+        "INSERT INTO {} (task, source, src_schema, src_table, incident, n_times) VALUES ({}, {}, {}, {}, 1) \
+         ON DUPLICATE KEY UPDATE n_times = n_times + 1",
+        target.table(COPY_INCIDENT),
+        target.key(),
+        literal(&table.schema),
+        literal(&table.table),
+        literal(incident.as_str())
+    ))
+}
+
+/// The incidents of the subtask, without those that only a later release knows.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
+    let (name, own) = (target.table(COPY_INCIDENT), target.condition());
+    let sql = format!("SELECT src_schema, src_table, incident, n_times FROM {name} WHERE {own}");
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
+    let mut incidents = Incidents::new();
+    for row in &rows {
+        let text = |at, name| column::<String>(row, COPY_INCIDENT, at, name);
+        let (table, stored) = (TableName::new(text(0, "src_schema")?, text(1, "src_table")?), text(2, "incident")?);
+        if let Some(incident) = Incident::ALL.into_iter().find(|incident| incident.as_str() == stored) {
+            incidents.insert((table, incident), column::<u32>(row, COPY_INCIDENT, 3, "n_times")?);
+        }
+    }
+    Ok(incidents)
+}
