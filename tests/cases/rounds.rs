@@ -2,6 +2,9 @@
 //!
 //! A rate limit keeps the copy from finishing until a test lifts it, and the tests wait for rounds, not for time.
 
+#[path = "rounds/one_view.rs"]
+mod one_view;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
@@ -291,23 +294,6 @@ async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<(
     pair.sections = "online-ddl: true".to_owned();
     let run = pair.spawn().await?;
     pair.settle_same(&run, &["app"]).await
-}
-
-#[tokio::test]
-async fn a_filter_keeps_deleted_rows_that_were_copied() -> Result<()> {
-    const FILTER: &str = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}";
-    let mut pair =
-        servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
-    let run = start(&mut pair, 20, SHORT, FILTER).await?;
-    until(&pair, &run, "SELECT COUNT(*) FROM app.t WHERE id = 1").await?;
-    pair.on_source(&["UPDATE app.t SET v = 1", "DELETE FROM app.t WHERE id IN (1, 2999)"]).await?;
-    next_round(&pair, &run).await?;
-    run.drain().await?;
-    let run = start(&mut pair, 0, SHORT, FILTER).await?;
-    pair.settle(&run).await?;
-    let found = pair.target.text("SELECT CONCAT_WS(' ', MIN(id), COUNT(*), SUM(v)) FROM app.t").await?;
-    ensure!(found == "1 2999 2999", "{found}");
-    Ok(())
 }
 
 #[tokio::test]

@@ -8,12 +8,14 @@ mod unsupported;
 
 use std::collections::BTreeSet;
 
+use dm_ddl::copy_order::filters::FilteredChanges;
+use dm_expression::FilteredChange;
 use dm_model::{Flavor, SubtaskId, TableName};
 use dm_projection::IgnoredColumns;
 use dm_rules::{
-    CaseSensitivity, Regexes,
+    CaseSensitivity, EventName, Regexes,
     block_allow::{self, BlockAllowList},
-    event_filter::{self, EventFilter},
+    event_filter::{self, EventFilter, FilterDecision},
     online_ddl::{OnlineDdl, TableKind},
     route::{self, Router},
 };
@@ -89,6 +91,23 @@ pub struct Rules {
     pub event_filter: EventFilter,
     pub expression_filters: Vec<dm_expression::Filter>,
     pub ignored_columns: IgnoredColumns,
+}
+
+impl Rules {
+    /// The row changes of a source table that an event filter or an expression filter may omit. `case_sensitive`:
+    /// whether the source distinguishes `T` and `t`.
+    pub fn filtered_changes(&self, table: &TableName, case_sensitive: bool) -> FilteredChanges {
+        let omits = |event: EventName, change: FilteredChange| {
+            let mut of_kind = self.expression_filters.iter().filter(|filter| filter.change == change);
+            self.event_filter.evaluate_dml(table, event) == FilterDecision::Drop
+                || of_kind.any(|filter| filter.is_about(table, case_sensitive))
+        };
+        FilteredChanges {
+            inserts: omits(EventName::Insert, FilteredChange::Insert),
+            updates: omits(EventName::Update, FilteredChange::Update),
+            deletes: omits(EventName::Delete, FilteredChange::Delete),
+        }
+    }
 }
 
 impl SubtaskConfig {

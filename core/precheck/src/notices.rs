@@ -79,7 +79,7 @@ pub(super) async fn retention(subtask: &SubtaskConfig, source: &GatheredSource) 
     let _closed = conn.disconnect().await;
     let tables = if subtask.mode.has_load() { read_views::copied_tables(subtask, source).await? } else { Vec::new() };
     let add = |sum: u64, table: &read_views::CopiedTable| sum.saturating_add(table.n_bytes);
-    let in_one_view = tables.iter().filter(|it| it.one_view.is_some() || subtask.mode.reads_dump());
+    let in_one_view = tables.iter().filter(|it| it.prolongs_view() || subtask.mode.reads_dump());
     let warnings = settings.check(tables.iter().fold(0, add), in_one_view.fold(0, add), subtask.dump.max_view_age);
     Ok(warnings.into_iter().map(|(text, fix)| Finding::warn(text).with_instruction(fix)).collect())
 }

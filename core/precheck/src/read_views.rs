@@ -1,10 +1,22 @@
-//! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADR 84).
+//! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADRs 84 and 102).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use dm_config::{SubtaskConfig, db::foreign_key_checks, task::OnRefused};
-use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
-use dm_model::{TableName, human::bytes, privilege::Duty, server::check::full_row_logging};
+use dm_config::{
+    SubtaskConfig,
+    db::foreign_key_checks,
+    task::{OnRefused, TaskMode},
+};
+use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView, filters::FilteredChanges};
+use dm_model::{
+    TableName,
+    human::{bytes, short_list},
+    privilege::Duty,
+    server::check::full_row_logging,
+};
 use dm_mysql::{Connector, Purpose, Result, SelectedSchemas};
 
 use crate::{gather::GatheredSource, verdict::Finding};
@@ -19,7 +31,15 @@ pub(super) struct CopiedTable {
     name: TableName,
     /// The source's estimate.
     pub(super) n_bytes: u64,
-    pub(super) one_view: Option<OneView>,
+    one_view: Option<OneView>,
+    needs_first_view: bool,
+}
+
+impl CopiedTable {
+    /// Whether the limits of a round do not apply to the table.
+    pub(super) fn prolongs_view(&self) -> bool {
+        self.one_view.is_some() || self.needs_first_view
+    }
 }
 
 pub(super) async fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
@@ -36,10 +56,16 @@ pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSour
         None if source.facts.logs_cascades => ForeignKeys::Ignored,
         None => ForeignKeys::Replayed,
     };
-    let order =
-        CopyOrder::new(source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?))), keys);
+    let rules = subtask.rules().ok().filter(|_| subtask.mode == TaskMode::All);
+    let filters = |table: &TableName| match &rules {
+        Some(rules) => rules.filtered_changes(table, source.facts.lower_case_table_names == 0),
+        None => FilteredChanges::default(),
+    };
+    let table_defs = source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?)));
+    let order = CopyOrder::new(table_defs, keys, filters);
     let copied = |name: &TableName| {
-        Some(CopiedTable { name: name.clone(), n_bytes: *sizes.get(name)?, one_view: order.one_view(name) })
+        let (one_view, needs_first_view) = (order.one_view(name), order.needs_first_view(name));
+        Some(CopiedTable { name: name.clone(), n_bytes: *sizes.get(name)?, one_view, needs_first_view })
     };
     Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
 }
@@ -67,18 +93,39 @@ fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Fin
         let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, or a `read-replica`.";
         return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
     }
-    let finding = |CopiedTable { name, n_bytes, one_view }: &CopiedTable| {
+    let finding = |CopiedTable { name, n_bytes, one_view, .. }: &CopiedTable| {
         let (reason, size) = ((*one_view)?, bytes(*n_bytes));
         let fix = match reason {
             OneView::NoKey => "Add a primary key",
             OneView::KeyType => "Give it a primary key of integer, date or VARCHAR columns that are not generated",
-            OneView::Cycle => "Remove the cascade from a key of the cycle, and leave `foreign_key_checks` off",
-            OneView::CascadingKey => "Change that action to RESTRICT",
+            OneView::CheckedCycle | OneView::CheckedKey => "Leave `foreign_key_checks` off",
+            OneView::Restarts => "Change the cascading action to RESTRICT",
+            OneView::OtherRows => "Empty the target table",
         };
         let text = format!("{name} ({size}) keeps one read view until it is copied, because {reason}. {COST}");
         Some(Finding::warn(text).with_instruction(format!("{fix}. A `read-replica` spares the primary.")))
     };
-    tables.iter().filter(|it| it.n_bytes >= LARGE_BYTES).filter_map(finding).collect()
+    tables.iter().filter(|it| it.n_bytes >= LARGE_BYTES).filter_map(finding).chain(first_view(tables)).collect()
+}
+
+/// The tables that need the first view share it, so their sizes add up.
+fn first_view(tables: &[CopiedTable]) -> Option<Finding> {
+    let mut tables = Vec::from_iter(tables.iter().filter(|table| table.needs_first_view));
+    let n_bytes = tables.iter().map(|table| table.n_bytes).fold(0, u64::saturating_add);
+    if n_bytes < LARGE_BYTES {
+        return None;
+    }
+    tables.sort_by_key(|table| Reverse(table.n_bytes));
+    let names = short_list(tables.iter().map(|table| &table.name));
+    let text = format!(
+        "the first read view stays open until DM has copied {names} ({}), so that the filters of row changes hold from \
+         the start of the task. {COST}. After a pause, a failover or a DDL on such a table, the filters miss the \
+         earlier changes of rows that were not copied yet; `query-status` then names the table",
+        bytes(n_bytes)
+    );
+    let fix = "Postpone DDL on these tables, keep the binlog for that long, and limit the filters to the tables that need \
+               them. A `read-replica` spares the primary.";
+    Some(Finding::warn(text).with_instruction(fix))
 }
 
 #[cfg(test)]
@@ -91,6 +138,7 @@ mod tests {
             name: TableName::new("s", name),
             n_bytes: n_mib << 20,
             one_view,
+            needs_first_view: false,
         };
         let tables = [
             table("small", 900, Some(OneView::NoKey)),
@@ -107,5 +155,19 @@ mod tests {
             assert_eq!(found.len(), usize::from(expected.is_some()));
             assert!(expected.is_none_or(|text| format!("{found:?}").contains(text)), "{found:?}");
         }
+    }
+
+    #[test]
+    fn the_sizes_of_filtered_tables_add_up() {
+        let table = |(name, n_mib): (&str, u64)| CopiedTable {
+            name: TableName::new("s", name),
+            n_bytes: n_mib << 20,
+            one_view: None,
+            needs_first_view: true,
+        };
+        let tables = [("a", 24), ("b", 900), ("c", 60), ("d", 40)].map(table);
+        assert!(findings(None, &tables[..3]).is_empty());
+        let found = format!("{:?}", findings(None, &tables));
+        assert!(found.contains("`s`.`b`, `s`.`c`, `s`.`d`, `s`.`a` (1.0 GiB)"), "{found}");
     }
 }

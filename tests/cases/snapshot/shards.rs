@@ -220,7 +220,7 @@ async fn shards_of_mysql_read_at_two_snapshot_positions_become_one_table() -> Re
     shards_read_at_two_snapshot_positions_become_one_table(ServerKind::MySql).await
 }
 
-/// Cascades are executed only into a marked shard. So it needs one view and begins again, while an unmarked one resumes.
+/// Cascades are executed only into a marked shard. So a DELETE restarts it, while an unmarked one resumes.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;

@@ -89,6 +89,15 @@ pub struct State {
     sent: Option<Chunk>,
     /// In a `table copy` of shard 0, the position of the main stream, which applies shard 1.
     main: usize,
+    restarts: Restarts,
+}
+
+/// Whether a cascade has restarted a table that is copied optimistically. The model allows one restart, the product two.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Restarts {
+    None,
+    Counted,
+    Forgotten,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -158,6 +167,9 @@ impl Rounds {
                 if self.is_inside_one_view(state) {
                     self.scenario.one_view.iter().for_each(|table| state.plans[*table] = Plan::Stale);
                 }
+                if state.restarts == Restarts::Counted && self.is(Mutant::CountNotStored) {
+                    state.restarts = Restarts::Forgotten;
+                }
             }
         }
         Ok(())
@@ -182,7 +194,16 @@ impl Model for Rounds {
     fn start(&self) -> State {
         let (plans, target) = self.scenario.first_target();
         let worker = Worker::Copying { view: 0 };
-        State { binlog: Vec::new(), target, plans, low_watermark: 0, worker, sent: None, main: 0 }
+        State {
+            binlog: Vec::new(),
+            target,
+            plans,
+            low_watermark: 0,
+            worker,
+            sent: None,
+            main: 0,
+            restarts: Restarts::None,
+        }
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {

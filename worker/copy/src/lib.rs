@@ -45,7 +45,12 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::Purpose;
-use dm_store::fence::{SqlWrite, chunk, outcome::OWNERSHIP_ENDED, table_def};
+use dm_store::fence::{
+    SqlWrite, chunk,
+    copy_incident::{self, Incidents},
+    outcome::OWNERSHIP_ENDED,
+    table_def,
+};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
@@ -118,6 +123,7 @@ pub struct Round<'a> {
     /// The chunks that were determined before the view, each list with its table definition.
     splits: BTreeMap<TableName, (Table, Vec<Chunk>)>,
     order: CopyOrder,
+    incidents: Incidents,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
     /// The progress row of each applier, as last read or written by this worker.
@@ -217,13 +223,14 @@ impl<'a> Round<'a> {
             untracked: BTreeSet::new(),
             splits: BTreeMap::new(),
             order: CopyOrder::default(),
+            incidents: Incidents::new(),
             changed: BTreeSet::new(),
             rows: Vec::new(),
             is_doubtful: false,
         })
     }
 
-    /// Loads the chunks, and the newest definition of each table that has any.
+    /// Loads the chunks, the incidents, and the newest definition of each table that has any.
     async fn load_stored(&mut self, conn: &mut Conn) -> Result<(), Error> {
         let target = &self.ownership.target;
         let (ledger, mut newest) = (Ledger::new(chunk::load(conn, target).await?), BTreeMap::new());
@@ -239,7 +246,11 @@ impl<'a> Round<'a> {
                 || newest.get(table).is_none_or(|row| row.existence.is_over())
         };
         self.dropped = ledger.unfinished().filter(is_dropped).cloned().collect();
+        if !ledger.is_empty() {
+            self.incidents = copy_incident::load(conn, target).await?;
+        }
         *self.ledger() = ledger;
+        self.show_incidents();
         Ok(())
     }
 

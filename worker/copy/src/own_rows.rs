@@ -11,7 +11,7 @@ use dm_rules::{
     reachability::Reachability,
     shard_marks::{OtherWriters, ShardMarks},
 };
-use dm_store::fence::{table_def, task_fact};
+use dm_store::fence::{copy_incident::Incident, table_def, task_fact};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 use mysql_async::Conn;
 
@@ -91,11 +91,16 @@ impl Round<'_> {
         if routed.own_rows.is_none() || (is_marked && n_written == 0 && !self.dropped.is_empty()) {
             return Ok(!target::has_more_than(to, &routed.target.table, ALL_ROWS, 0).await?);
         }
-        let may_be_renamed = n_written == 0 && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
+        // A cascade leaves the same marker as a RENAME.
+        let is_cascade = self.incidents.contains_key(&(name.clone(), Incident::CascadeRestart));
+        let may_be_renamed =
+            n_written == 0 && !is_cascade && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
         let had_rows = may_be_renamed || known.is_some_and(|it| !it.found_empty);
-        // Otherwise replication has inserted an unknown number of rows.
+        // Otherwise replication has inserted an unknown number of rows. A table with bounded chunks may have had rounds
+        // before its cycle was given one view.
+        let is_one_scan = self.ledger().chunks(name).all(|row| row.lower_key.is_none() && row.upper_key.is_none());
         let is_counted = self.kind == RoundKind::First
-            || (n_written > 0 && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
+            || (n_written > 0 && is_one_scan && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
         let n_ours = match (is_counted, had_rows) {
             (false, false) => return Ok(true),
             (true, _) if is_marked || !had_rows => n_written,

@@ -12,7 +12,7 @@ use dm_copy_plan::{
     Chunk, ChunkKey, Estimate,
     coverage::{can_locate, has_same_key},
     ledger::planned,
-    order::{CopyOrder, ForeignKeys},
+    order::{CopyOrder, ForeignKeys, filters::FilteredChanges},
     position::SnapshotPosition,
     revision::{self, Clearing, Leftover, SameTable},
 };
@@ -90,6 +90,7 @@ impl Round<'_> {
         writer: &mut Writer,
     ) -> Result<Vec<TableName>, EarlyEnd> {
         self.order = Box::pin(self.order_of(view, to)).await?;
+        self.limit_cascade_restarts();
         let ledger = self.ledger().clone();
         if self.kind == RoundKind::First && !ledger.has_copied_rows() {
             let from = &mut view.readers[0];
@@ -99,6 +100,7 @@ impl Round<'_> {
             target::ensure_sequences(from, to, self.ownership).await?;
             let (old, all) = (Vec::from_iter(ledger.tables().cloned()), Vec::from_iter(view.tables.keys().cloned()));
             self.plan_tables(view, &old, &all, to, writer).await?;
+            self.limit_cascade_restarts();
             return Ok(all);
         }
         let all = Vec::from_iter(view.tables.keys().cloned());
@@ -161,7 +163,14 @@ impl Round<'_> {
             // No cascade is executed into an unmarked shard.
             tables.iter_mut().filter(|(name, _)| !own.contains_key(*name)).for_each(|(_, it)| it.foreign_keys.clear());
         }
-        Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys))
+        // A `table copy` is meant to bring the table to the source's current state, whatever the filters have omitted.
+        let follows_filters = self.follows_binlog && self.kind != RoundKind::TableCopy;
+        let case_sensitive = self.ownership.source.facts.lower_case_table_names == 0;
+        let filters = |table: &TableName| match follows_filters {
+            true => self.ownership.rules.filtered_changes(table, case_sensitive),
+            false => FilteredChanges::default(),
+        };
+        Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys, filters))
     }
 
     /// Whether the table is read by one scan, at whose keys the copy cannot resume.
@@ -291,7 +300,9 @@ impl Round<'_> {
             let was_interrupted = self.ledger().n_written(name) > 0;
             let reason = self.order.one_view(name).filter(|_| was_interrupted);
             return Ok(Some(
-                reason.map_or("a DDL has changed its key, its name or a foreign key".to_owned(), |it| it.to_string()),
+                reason.map_or("a DDL or a foreign-key cascade has invalidated its copied ranges".to_owned(), |it| {
+                    it.to_string()
+                }),
             ));
         }
         let same_table = then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity));

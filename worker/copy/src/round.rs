@@ -2,6 +2,7 @@
 //!
 //! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
 
+mod incidents;
 mod view_limit;
 
 use std::{
@@ -110,6 +111,7 @@ impl<'a> Round<'a> {
         self.park(writer).await;
         let mut ready = planned?;
         self.order.sort(&mut ready);
+        Box::pin(self.record_unfiltered(&ready)).await?;
         let (mut wanted, mut jobs) = (Vec::new(), VecDeque::new());
         for table in &ready {
             let (routed, (create_sql, now)) = (&view.tables[table], &view.table_defs[table]);
@@ -125,7 +127,9 @@ impl<'a> Round<'a> {
         self.estimate(&view.tables, &view.position);
         let n_pairs = jobs.len().min(self.rows.len());
         let round = self.new_round(view.position.clone(), copies, self.duplicate_rules(&view.tables, targets), jobs);
-        self.copy_chunks(&round, view, n_pairs).await
+        let end = self.copy_chunks(&round, view, n_pairs).await;
+        self.show_incidents();
+        end
     }
 
     /// Creates the missing target tables. Returns how each wanted table is written, and the definition of its target.
@@ -247,11 +251,17 @@ impl<'a> Round<'a> {
             pairs.spawn(pair(Arc::clone(round), reader, self.writer(index)?));
         }
         let (ownership, is_limited) = (self.ownership, self.follows_binlog);
+        let filtered = Vec::from_iter(round.tables.keys().filter(|name| self.order.needs_first_view(name)));
+        let expiry = Box::pin(async {
+            let reached = view_limit::reached(ownership, view.opened_at).await;
+            view_limit::wait_for_filtered(round, filtered).await;
+            reached
+        });
         let mut joined = Box::pin(self.join_pairs(round, pairs));
         let end = tokio::select! {
             biased;
             end = &mut joined => end,
-            reached = Box::pin(view_limit::reached(ownership, view.opened_at)), if is_limited => {
+            reached = expiry, if is_limited => {
                 limit = Some(reached);
                 round.jobs.expire();
                 joined.await

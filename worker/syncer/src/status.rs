@@ -160,7 +160,8 @@ pub(super) fn show(
     cell.show_replication(view);
     let mut before = std::mem::take(&mut cell.progress);
     if cell.load().is_none() {
-        before = ProgressView { detached_until: before.detached_until, ..ProgressView::default() };
+        let ProgressView { detached_until, copy_incidents, .. } = before;
+        before = ProgressView { detached_until, copy_incidents, ..ProgressView::default() };
     }
     cell.progress = ProgressView { applied_until, ..progress(status, before) };
     // the lag left over from before a pause is not a valid sample

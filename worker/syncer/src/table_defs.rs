@@ -24,7 +24,11 @@ use dm_schema::{
     KeptRows, ObsoleteVersions, StoredTableDef,
     history::{FinalName, LaterStatement},
 };
-use dm_store::fence::{FenceTarget, SqlWrite, chunk, kept_rows, table_check, table_def, table_stream};
+use dm_store::fence::{
+    FenceTarget, SqlWrite, chunk,
+    copy_incident::{self, Incident},
+    kept_rows, table_check, table_def, table_stream,
+};
 use dm_subtask::{
     end::{EarlyEnd, Failure},
     schema_defaults,
@@ -212,6 +216,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
                 needs_check: false,
                 restarts_copy: None,
                 kept_rows: None,
+                loses_rows: false,
             })
         })
         .collect()
@@ -263,6 +268,7 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
             KeptRows::In(table) => kept_rows::put(target, table),
             KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),
         }));
+        statements.extend(stored.loses_rows.then(|| copy_incident::add(target, &stored.table, Incident::RemovedRows)));
     }
     statements.extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
     statements

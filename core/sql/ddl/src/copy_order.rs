@@ -1,18 +1,20 @@
-//! Determines the order in which tables are copied, and which of them need a single read view.
+//! Determines the order in which tables are copied, and which of them need one read view, or the first.
 //!
 //! Replication finds the grandchildren of a deleted row through the child rows in the target. So a table is begun only
 //! when the tables through which cascades reach it are finished (exactly-once.md, "Foreign keys that change rows").
 //! The copier and the precheck share these rules.
 //!
 //! ```
-//! use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView};
+//! use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView, filters::FilteredChanges};
 //!
 //! let (_, _, table) = dm_ddl::table::parse_create("CREATE TABLE log (line TEXT)", Default::default()).unwrap();
 //! let name = dm_model::TableName::new("shop", "log");
-//! assert_eq!(CopyOrder::new([(&name, &table)], ForeignKeys::Replayed).one_view(&name), Some(OneView::NoKey));
+//! let order = CopyOrder::new([(&name, &table)], ForeignKeys::Replayed, |_| FilteredChanges::default());
+//! assert_eq!(order.one_view(&name), Some(OneView::NoKey));
 //! ```
 
 pub mod chunk_key;
+pub mod filters;
 pub mod link;
 
 use std::{
@@ -24,9 +26,13 @@ use dm_model::TableName;
 
 use self::{
     chunk_key::{ChunkKey, can_locate},
+    filters::{FilteredChanges, filtered_tables},
     link::{CascadeAction, Link},
 };
 use crate::table::Table;
+
+/// A table that cascades have restarted this often is copied from one view.
+pub const MAX_CASCADE_RESTARTS: u32 = 2;
 
 /// How the source's foreign keys take effect in the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +50,14 @@ pub enum ForeignKeys {
 pub enum OneView {
     NoKey,
     KeyType,
-    Cycle,
-    CascadingKey,
+    /// The target would refuse a row whose parent is not copied yet.
+    CheckedCycle,
+    /// The target would move rows between the copied ranges and the others, and replication would not notice.
+    CheckedKey,
+    /// Cascades have restarted it, or a table of its cycle, [`MAX_CASCADE_RESTARTS`] times.
+    Restarts,
+    /// A cascade could restart it, but its target cannot be emptied.
+    OtherRows,
 }
 
 impl fmt::Display for OneView {
@@ -53,8 +65,10 @@ impl fmt::Display for OneView {
         f.write_str(match self {
             Self::NoKey => "it has no key at which to resume",
             Self::KeyType => "DM cannot compare ranges of its key",
-            Self::Cycle => "its foreign keys form a cycle",
-            Self::CascadingKey => "ON UPDATE CASCADE may change its key",
+            Self::CheckedCycle => "the target checks its foreign keys, which form a cycle",
+            Self::CheckedKey => "the target checks its foreign keys, whose ON UPDATE CASCADE may change its key",
+            Self::Restarts => "foreign-key cascades have restarted its copy twice",
+            Self::OtherRows => "a foreign-key cascade could restart its copy, and its target was not empty",
         })
     }
 }
@@ -65,26 +79,47 @@ pub struct CopyOrder {
     /// The tables whose rows each table depends on, directly or not. A table in a cycle depends on itself.
     ancestors: BTreeMap<TableName, BTreeSet<TableName>>,
     one_view: BTreeMap<TableName, OneView>,
+    /// The tables whose copied ranges a replayed cascade may invalidate.
+    restartable: BTreeSet<TableName>,
+    filtered: BTreeMap<TableName, FilteredChanges>,
+    /// The filtered tables and their ancestors.
+    first_view: BTreeSet<TableName>,
 }
 
 impl CopyOrder {
-    pub fn new<'a>(tables: impl IntoIterator<Item = (&'a TableName, &'a Table)>, keys: ForeignKeys) -> Self {
+    /// `filters` returns the changes that the task's filters may omit for a table.
+    pub fn new<'a>(
+        tables: impl IntoIterator<Item = (&'a TableName, &'a Table)>,
+        keys: ForeignKeys,
+        filters: impl Fn(&TableName) -> FilteredChanges,
+    ) -> Self {
         let tables = Vec::from_iter(tables);
-        let (parents, mut order) = (parents(&tables, keys), Self::default());
+        let with_cascades = tables.iter().filter(|_| keys != ForeignKeys::Ignored);
+        let links = Vec::from_iter(with_cascades.flat_map(|(name, table)| Link::all(name, table)));
+        let parents = parents(&tables, &links, keys);
+        let filtered = filtered_tables(tables.iter().map(|(name, _)| *name), &links, filters);
+        let mut order = Self { filtered, ..Self::default() };
         for (name, table) in tables {
             let (mut ancestors, mut next) = (BTreeSet::new(), vec![name]);
             while let Some(child) = next.pop() {
                 next.extend(parents.get(child).into_iter().flatten().filter(|it| ancestors.insert((*it).clone())));
             }
-            let reason = match ChunkKey::of(table) {
-                None => Some(OneView::NoKey),
-                Some(_) if !can_locate(table) => Some(OneView::KeyType),
-                Some(_) if ancestors.contains(name) => Some(OneView::Cycle),
-                Some(key) => {
-                    (keys != ForeignKeys::Ignored && cascades_into(&key, name, table)).then_some(OneView::CascadingKey)
-                }
+            let (key, is_in_cycle) = (ChunkKey::of(table), ancestors.contains(name));
+            let has_moving_key = key.as_ref().is_some_and(|key| cascades_into(key, name, table));
+            let reason = match (key, keys) {
+                (None, _) => Some(OneView::NoKey),
+                (Some(_), _) if !can_locate(table) => Some(OneView::KeyType),
+                (Some(_), ForeignKeys::Checked) if is_in_cycle => Some(OneView::CheckedCycle),
+                (Some(_), ForeignKeys::Checked) => has_moving_key.then_some(OneView::CheckedKey),
+                (Some(_), ForeignKeys::Ignored | ForeignKeys::Replayed) => None,
             };
             order.one_view.extend(reason.map(|reason| (name.clone(), reason)));
+            if keys == ForeignKeys::Replayed && (is_in_cycle || has_moving_key) {
+                order.restartable.insert(name.clone());
+            }
+            if order.filtered.contains_key(name) {
+                order.first_view.extend(ancestors.iter().chain([name]).cloned());
+            }
             order.ancestors.insert(name.clone(), ancestors);
         }
         order
@@ -93,6 +128,30 @@ impl CopyOrder {
     /// `None` if a round may end inside the table.
     pub fn one_view(&self, table: &TableName) -> Option<OneView> {
         self.one_view.get(table).copied()
+    }
+
+    /// Whether a cascade between two rounds may restart the table: it can change the chunk key, or pass through a cycle.
+    pub fn may_be_restarted(&self, table: &TableName) -> bool {
+        self.restartable.contains(table)
+    }
+
+    /// Gives one view to the table and to the other tables of its cycle, so that no cascade finds them partly copied.
+    pub fn forbid_restarts(&mut self, table: &TableName, reason: OneView) {
+        let cycle = self.ancestors.get(table).into_iter().flatten().filter(|other| self.depends_on(other, table));
+        for member in Vec::from_iter(cycle.chain([table]).cloned()) {
+            self.one_view.entry(member).or_insert(reason);
+        }
+    }
+
+    /// The changes of the table that filters may omit, including the cascades of a parent's omitted DELETE.
+    pub fn filtered_changes(&self, table: &TableName) -> FilteredChanges {
+        self.filtered.get(table).copied().unwrap_or_default()
+    }
+
+    /// Whether the table must be copied before the first view is closed: it has filtered changes, or is a prerequisite
+    /// of a table that has. Unlike a table that needs one view, it can resume after an interruption.
+    pub fn needs_first_view(&self, table: &TableName) -> bool {
+        self.first_view.contains(table)
     }
 
     /// The tables that must be finished before this one is begun.
@@ -105,9 +164,11 @@ impl CopyOrder {
         self.ancestors.get(table).into_iter().flatten().find(|it| self.depends_on(it, table)).unwrap_or(table)
     }
 
-    /// Sorts prerequisites first and otherwise by name, and keeps each group together.
+    /// Sorts by the need for the first view, then prerequisites first, and then by name. Each group stays together.
     pub fn sort(&self, tables: &mut [TableName]) {
-        tables.sort_by_cached_key(|it| (self.prerequisites(it).count(), self.group(it).clone()));
+        tables.sort_by_cached_key(|it| {
+            (!self.needs_first_view(it), self.prerequisites(it).count(), self.group(it).clone())
+        });
     }
 
     fn depends_on(&self, table: &TableName, other: &TableName) -> bool {
@@ -117,7 +178,7 @@ impl CopyOrder {
 
 /// For each table, the parents whose rows must be in the target. A parent at which cascades only start is not among
 /// them, because its row events supply the keys.
-fn parents(tables: &[(&TableName, &Table)], keys: ForeignKeys) -> BTreeMap<TableName, Vec<TableName>> {
+fn parents(tables: &[(&TableName, &Table)], links: &[Link], keys: ForeignKeys) -> BTreeMap<TableName, Vec<TableName>> {
     let mut parents: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     match keys {
         ForeignKeys::Ignored => {}
@@ -127,7 +188,6 @@ fn parents(tables: &[(&TableName, &Table)], keys: ForeignKeys) -> BTreeMap<Table
             }
         }
         ForeignKeys::Replayed => {
-            let links = Vec::from_iter(tables.iter().flat_map(|(name, table)| Link::all(name, table)));
             let mut by_parent: BTreeMap<_, Vec<_>> = BTreeMap::new();
             links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
             for (link, action) in links.iter().flat_map(|link| link.possible_actions().map(move |it| (link, it))) {
@@ -154,36 +214,78 @@ mod tests {
     use super::{ForeignKeys::*, *};
     use crate::{SqlMode, table::parse_create};
 
-    /// `parents` has the parent of `a`, `b` and `c`. Tables that need one view are returned in upper case.
-    fn order(parents: &str, column: &str, rule: &str, keys: ForeignKeys) -> String {
-        let define = |(name, parent): (char, char)| {
+    /// `parents` has the parent of `a`, `b` and `c`.
+    fn tables(parents: &str, column: &str, rule: &str) -> BTreeMap<TableName, Table> {
+        let define = |(table, parent): (char, char)| {
             let key = if parent == '-' {
                 String::new()
             } else {
                 format!(", FOREIGN KEY ({column}) REFERENCES {parent} (id) {rule}")
             };
             let sql = format!("CREATE TABLE t (id INT KEY, p INT{key})");
-            (TableName::new("s", name), parse_create(&sql, SqlMode::default()).unwrap().2)
+            (name(table), parse_create(&sql, SqlMode::default()).unwrap().2)
         };
-        let tables = BTreeMap::from_iter("abc".chars().zip(parents.chars()).map(define));
-        let (order, mut names) = (CopyOrder::new(&tables, keys), Vec::from_iter(tables.keys().cloned()));
+        "abc".chars().zip(parents.chars()).map(define).collect()
+    }
+
+    fn name(table: char) -> TableName {
+        TableName::new("s", table)
+    }
+
+    /// The tables in their order, in upper case if `is_marked`.
+    fn sorted(order: &CopyOrder, is_marked: impl Fn(&TableName) -> bool) -> String {
+        let mut names = ['a', 'b', 'c'].map(name);
         order.sort(&mut names);
-        names.iter().map(|it| order.one_view(it).map_or(it.table.clone(), |_| it.table.to_uppercase())).collect()
+        names.iter().map(|it| if is_marked(it) { it.table.to_uppercase() } else { it.table.clone() }).collect()
     }
 
     #[test]
     fn only_cascades_through_a_table_and_checked_keys_constrain_the_copy() {
-        for (parents, column, rule, keys, expected) in [
-            ("bc-", "p", "ON DELETE CASCADE", Replayed, "bca"),
-            ("bc-", "p", "ON DELETE SET NULL", Replayed, "abc"),
-            ("bc-", "p", "", Checked, "cba"),
-            ("c-a", "p", "ON DELETE CASCADE", Replayed, "ACb"),
-            ("c-a", "p", "ON DELETE CASCADE", Ignored, "abc"),
-            ("bb-", "p", "ON DELETE CASCADE", Replayed, "Bca"),
-            ("a--", "p", "ON DELETE SET NULL ON UPDATE CASCADE", Replayed, "abc"),
-            ("b--", "id", "ON UPDATE CASCADE", Replayed, "Abc"),
+        for (parents, column, rule, keys, one_view, restartable) in [
+            ("bc-", "p", "ON DELETE CASCADE", Replayed, "bca", "bca"),
+            ("bc-", "p", "ON DELETE SET NULL", Replayed, "abc", "abc"),
+            ("bc-", "p", "", Checked, "cba", "cba"),
+            ("c-a", "p", "ON DELETE CASCADE", Replayed, "acb", "ACb"),
+            ("c-a", "p", "", Checked, "ACb", "acb"),
+            ("c-a", "p", "ON DELETE CASCADE", Ignored, "abc", "abc"),
+            ("bb-", "p", "ON DELETE CASCADE", Replayed, "bca", "Bca"),
+            ("a--", "p", "ON DELETE SET NULL ON UPDATE CASCADE", Replayed, "abc", "abc"),
+            ("b--", "id", "ON UPDATE CASCADE", Replayed, "abc", "Abc"),
+            ("b--", "id", "ON UPDATE CASCADE", Checked, "bcA", "bca"),
+            ("b--", "id", "ON UPDATE CASCADE", Ignored, "abc", "abc"),
         ] {
-            assert_eq!(order(parents, column, rule, keys), expected, "{parents} {rule} {keys:?}");
+            let order = CopyOrder::new(&tables(parents, column, rule), keys, |_| FilteredChanges::default());
+            let found =
+                [sorted(&order, |it| order.one_view(it).is_some()), sorted(&order, |it| order.may_be_restarted(it))];
+            assert_eq!(found, [one_view, restartable], "{parents} {rule} {keys:?}");
+        }
+    }
+
+    #[test]
+    fn a_cycle_gives_up_its_rounds_together() {
+        let tables = tables("caa", "p", "ON DELETE CASCADE");
+        let mut order = CopyOrder::new(&tables, Replayed, |_| FilteredChanges::default());
+        order.forbid_restarts(&name('c'), OneView::Restarts);
+        assert_eq!(sorted(&order, |it| order.one_view(it) == Some(OneView::Restarts)), "ACb");
+    }
+
+    #[test]
+    fn filtered_tables_get_the_first_view_with_their_prerequisites_and_the_children_that_they_keep() {
+        let deletes = FilteredChanges { deletes: true, ..FilteredChanges::default() };
+        let inserts = FilteredChanges { inserts: true, ..FilteredChanges::default() };
+        for (rule, keys, filtered, changes, expected) in [
+            ("", Replayed, 'c', deletes, "Cab"),
+            ("ON DELETE CASCADE", Replayed, 'c', deletes, "BCA"),
+            ("ON DELETE CASCADE", Replayed, 'c', inserts, "Cba"),
+            ("ON DELETE CASCADE", Ignored, 'c', deletes, "Cab"),
+            ("ON DELETE SET NULL", Replayed, 'c', deletes, "BCa"),
+            ("ON DELETE CASCADE", Replayed, 'a', inserts, "BAc"),
+            ("", Checked, 'b', inserts, "CBa"),
+        ] {
+            let filters = |it: &TableName| if *it == name(filtered) { changes } else { FilteredChanges::default() };
+            let order = CopyOrder::new(&tables("bc-", "p", rule), keys, filters);
+            assert_eq!(sorted(&order, |it| order.needs_first_view(it)), expected, "{rule} {keys:?} {filtered}");
+            assert_eq!(order.filtered_changes(&name(filtered)), changes);
         }
     }
 }

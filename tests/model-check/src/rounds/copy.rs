@@ -1,6 +1,6 @@
 //! What the copy may do during a round.
 
-use super::{Chunk, Kind, Mutant, Plan, Rounds, State, Step};
+use super::{Chunk, Kind, Mutant, Plan, Restarts, Rounds, State, Step};
 
 impl Rounds {
     pub(super) fn copy_steps(&self, state: &State, view: usize, steps: &mut Vec<Step>) {
@@ -19,7 +19,8 @@ impl Rounds {
     /// The tables that need one view are begun, and not finished.
     pub(super) fn is_inside_one_view(&self, state: &State) -> bool {
         let plans = || self.scenario.one_view.iter().map(|table| state.plans[*table]);
-        plans().any(Plan::is_begun) && !plans().all(Plan::is_finished) && !self.is(Mutant::SplitsOneView)
+        let has_rounds = self.scenario.is_optimistic && state.restarts != Restarts::Counted;
+        !has_rounds && plans().any(Plan::is_begun) && !plans().all(Plan::is_finished) && !self.is(Mutant::SplitsOneView)
     }
 
     fn may_begin(&self, state: &State, table: usize) -> bool {

@@ -56,6 +56,8 @@ pub enum Mutant {
     SplitsOneView,
     /// The stream continues where it cannot find the right children.
     NeverRestarts,
+    /// A crash resets the count of restarts.
+    CountNotStored,
 }
 
 impl Mutant {
@@ -85,6 +87,7 @@ impl Mutant {
         (Self::ChildFirst, "three levels"),
         (Self::SplitsOneView, "cycle"),
         (Self::NeverRestarts, "added foreign keys"),
+        (Self::CountNotStored, "cascading chunk key"),
     ];
 }
 
@@ -112,12 +115,22 @@ pub struct Scenario {
     pub(super) n_transactions: usize,
     pub(super) schema: Schema,
     pub(super) one_view: &'static [usize],
+    /// The tables of `one_view` have rounds until a cascade restarts them.
+    pub(super) is_optimistic: bool,
     /// The table whose chunk key is its foreign key.
     pub(super) chunked_by_parent: Option<usize>,
 }
 
 const fn plain(name: &'static str, kind: Kind, n_transactions: usize) -> Scenario {
-    Scenario { name, kind, n_transactions, schema: [None; 3], one_view: &[], chunked_by_parent: None }
+    Scenario {
+        name,
+        kind,
+        n_transactions,
+        schema: [None; 3],
+        one_view: &[],
+        is_optimistic: false,
+        chunked_by_parent: None,
+    }
 }
 
 const fn related(name: &'static str, schema: Schema, one_view: &'static [usize]) -> Scenario {
@@ -133,9 +146,12 @@ pub const SCENARIOS: [Scenario; 10] = [
     plain("added shard", Kind::AddedShard, 3),
     plain("overwritten shard", Kind::OverwrittenShard, 3),
     related("three levels", CHAIN, &[]),
-    related("tree", [key(0, [Cascade, Restrict]), key(0, [SetNull, Cascade]), None], &[0]),
+    Scenario {
+        is_optimistic: true,
+        ..related("tree", [key(0, [Cascade, Restrict]), key(0, [SetNull, Cascade]), None], &[0])
+    },
     related("cycle", [key(1, [Cascade, Restrict]), key(0, [Cascade, Restrict]), None], &[0, 1]),
-    Scenario { chunked_by_parent: Some(1), ..related("cascading chunk key", CHAIN, &[1]) },
+    Scenario { is_optimistic: true, chunked_by_parent: Some(1), ..related("cascading chunk key", CHAIN, &[1]) },
     Scenario { kind: Kind::AddedForeignKeys, chunked_by_parent: Some(1), ..related("added foreign keys", CHAIN, &[]) },
 ];
 

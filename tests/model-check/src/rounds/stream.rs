@@ -1,6 +1,6 @@
 //! How a stream applies changes, cascades and DDL to tables that are not finished.
 
-use super::{Event, Kind, Mutant, Plan, Rounds, State, Worker};
+use super::{Event, Kind, Mutant, Plan, Restarts, Rounds, State, Worker};
 use crate::cascades::source::{self, Change, Rows};
 
 impl Rounds {
@@ -13,8 +13,12 @@ impl Rounds {
             Event::Row(change) => {
                 if let Some(child) = self.unreachable_child(change, plans).filter(|_| !self.is(Mutant::NeverRestarts)) {
                     (state.plans[child], state.worker) = (Plan::Stale, Worker::Idle);
+                    if self.scenario.is_optimistic && state.restarts == Restarts::None {
+                        state.restarts = Restarts::Counted;
+                        return Ok(());
+                    }
                     let is_after_ddl = self.scenario.kind == Kind::AddedForeignKeys;
-                    return if is_after_ddl { Ok(()) } else { Err("a cascade restarts a table without any DDL") };
+                    return if is_after_ddl { Ok(()) } else { Err("a cascade restarts a table needlessly") };
                 }
                 self.apply(change, self.source_at(state, position), plans, &mut state.target)?
             }

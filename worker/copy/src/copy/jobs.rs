@@ -42,13 +42,12 @@ impl Jobs {
 
     pub(super) fn next<'a>(&self, round: &'a CopyRound) -> Next<'a> {
         let (jobs, last) = &mut *locked(&self.queue);
-        let is_readable = |name: &TableName| round.tables.contains_key(name) && !locked(&round.changed).contains(name);
         while let Some(job) = jobs.pop_front() {
             let (name, table) = (&job.row.table, &round.tables[&job.row.table]);
             let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !locked(&round.ledger).is_done(it)));
             let is_begun = |last: &TableName| table.one_view.is_some() && table.one_view == round.tables[last].one_view;
             let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);
-            if is_late || !is_readable(name) || !awaited.iter().copied().all(is_readable) {
+            if is_late || !round.can_copy(name) {
                 continue;
             }
             if !awaited.is_empty() {
@@ -59,5 +58,20 @@ impl Jobs {
             return Next::Job(Box::new(job), table);
         }
         Next::End
+    }
+}
+
+impl CopyRound {
+    /// Whether the table has chunks left that this round can copy.
+    pub(crate) fn is_copying(&self, name: &TableName) -> bool {
+        let is_done = locked(&self.ledger).is_done(name);
+        !is_done && self.can_copy(name)
+    }
+
+    /// Whether the view can be read for the table, and for each of its unfinished prerequisites.
+    fn can_copy(&self, name: &TableName) -> bool {
+        let is_readable = |name: &TableName| self.tables.contains_key(name) && !locked(&self.changed).contains(name);
+        let is_done = |name: &TableName| locked(&self.ledger).is_done(name);
+        is_readable(name) && self.tables[name].prerequisites.iter().all(|other| is_done(other) || is_readable(other))
     }
 }

@@ -5,13 +5,17 @@
 
 use std::time::Duration;
 
+use dm_model::TableName;
 use dm_mysql::Connector;
 use dm_subtask::ownership::Ownership;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::debug;
+use tracing::{debug, info};
+
+use crate::copy::CopyRound;
 
 const POLL: Duration = Duration::from_secs(1);
+const FILTERED_POLL: Duration = Duration::from_millis(100);
 /// MariaDB has a status variable. MySQL's metric needs the PROCESS privilege.
 const QUERIES: [&str; 2] = [
     "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
@@ -25,6 +29,20 @@ pub(crate) async fn reached(ownership: &Ownership, opened_at: Instant) -> &'stat
     let left = dump.max_view_age.saturating_sub(opened_at.elapsed()).max(dump.max_view_age / 2);
     let grown = timeout(left, history_growth(&ownership.source.rows, dump.max_history_growth)).await;
     if grown.is_ok() { "max-history-growth" } else { "max-view-age" }
+}
+
+/// Returns once the round has nothing left to copy of `tables`. No limit applies to them, because their filters would
+/// not hold for the changes between this view and the next (ADR 102).
+pub(crate) async fn wait_for_filtered(round: &CopyRound, mut tables: Vec<&TableName>) {
+    tables.retain(|table| round.is_copying(table));
+    if !tables.is_empty() {
+        info!(n_tables = tables.len(), "the read view stays open until the tables with filters are copied");
+    }
+    for table in tables {
+        while round.is_copying(table) {
+            sleep(FILTERED_POLL).await;
+        }
+    }
 }
 
 /// Returns once the history list is longer by `limit` than its minimum since the call. Never returns if the server

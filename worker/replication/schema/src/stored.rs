@@ -31,6 +31,9 @@ pub struct StoredTableDef {
     pub restarts_copy: Option<Restart>,
     /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
     pub kept_rows: Option<Box<KeptRows>>,
+    /// The target would have kept the rows that the DDL removes, but not all of them were copied yet. Never set in what
+    /// is read from the target.
+    pub loses_rows: bool,
 }
 
 /// Why a target table may have rows that the source has removed. All names are the target's.
@@ -54,6 +57,7 @@ impl StoredTableDef {
             tool_table: None,
             needs_check: false,
             kept_rows: None,
+            loses_rows: false,
             restarts_copy: None,
         }
     }
@@ -67,6 +71,7 @@ impl StoredTableDef {
             tool_table: None,
             needs_check: false,
             kept_rows: None,
+            loses_rows: false,
             restarts_copy: None,
         }
     }

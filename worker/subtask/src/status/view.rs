@@ -187,6 +187,8 @@ pub struct ProgressView {
     pub detached_until: BTreeMap<TableName, UnixMillis>,
     /// How often each table has started over in the full copy on this worker, and the last reason.
     pub restarted_tables: BTreeMap<TableName, (u32, String)>,
+    /// A sentence for each table that has lost its rounds, or whose filters did not hold during the copy.
+    pub copy_incidents: Vec<String>,
     /// Why the last round of the full copy has failed, until the next one copies rows.
     pub round_error: Option<String>,
 }

@@ -95,7 +95,10 @@ fn copy_restarts(view: &StatusView) -> Option<String> {
         .map(|(table, (n_restarts, reason))| format!("{table} started over (attempt {}): {reason}", n_restarts + 1));
     let failed =
         view.progress.round_error.iter().map(|error| format!("the copy has failed, and is tried again: {error}"));
-    Some(Vec::from_iter(failed.chain(lines)).join("\n")).filter(|text| !text.is_empty())
+    let incidents = view.progress.copy_incidents.iter().take(MAX_TABLES).cloned();
+    let more = (view.progress.copy_incidents.len() > MAX_TABLES)
+        .then(|| "more tables are affected: `dm_copy_incident` in the target's meta schema lists all".to_owned());
+    Some(Vec::from_iter(failed.chain(lines).chain(incidents).chain(more)).join("\n")).filter(|text| !text.is_empty())
 }
 
 fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {

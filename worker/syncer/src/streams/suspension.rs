@@ -17,7 +17,12 @@ use dm_replication::{
     table_stream::{TableState, TableStream, TargetRows},
 };
 use dm_runtime::clock;
-use dm_store::fence::{SqlWrite, chunk, stream, task_fact, task_fact::Fact};
+use dm_store::fence::{
+    SqlWrite, chunk,
+    copy_incident::{self, Incident},
+    stream, task_fact,
+    task_fact::Fact,
+};
 use dm_subtask::{
     assignment::{TableAction, TableCommand},
     end::{EarlyEnd, UnitEnd},
@@ -74,8 +79,13 @@ impl Streams {
             Reaction::RestartCopy(tables) => {
                 warn!(tables = log_field::list(&tables), reason = %failure.report.message, "tables are copied again");
                 self.close_stream(stream).await?;
-                let restarts = tables.iter().flat_map(|it| chunk::restart(&self.ownership.target, it, Restart::Stale));
-                return self.control.write(&Vec::from_iter(restarts)).await;
+                // Marker and count commit together. After a crash before that, the stream meets the cascade again.
+                let (target, mut statements) = (&self.ownership.target, Vec::new());
+                for table in &tables {
+                    statements.extend(chunk::restart(target, table, Restart::Stale));
+                    statements.push(copy_incident::add(target, table, Incident::CascadeRestart));
+                }
+                return self.control.write(&statements).await;
             }
             Reaction::Fail => return Err(failure.into()),
         };

@@ -145,7 +145,7 @@ impl DdlExecutor<'_> {
         self.add_checks(to_check, &mut table_defs);
         if !self.schemas.table_defs.is_stored(transaction) && !self.cursor.numbering.was_committed(transaction) {
             // Record for validation which target tables keep rows that the source removes, as with a filtered TRUNCATE.
-            kept_rows::record(self.schemas, plan, online.living_on(), transaction, &mut table_defs);
+            kept_rows::record(self.schemas, self.unfinished, plan, online.living_on(), transaction, &mut table_defs);
         }
         self.add_restarts(restarts, &mut table_defs);
         // Each stream stores only the definitions of its own tables.

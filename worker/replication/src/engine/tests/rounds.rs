@@ -113,6 +113,22 @@ fn a_skipped_ddl_restarts_a_copy_too() {
 }
 
 #[test]
+fn a_skipped_ddl_loses_rows_only_of_an_unfinished_table() {
+    let skip = vec![Operator { position: BinlogPosition::new(FILE, 4), action: BinlogAction::Skip }];
+    for (sql, operators, expected) in [
+        ("TRUNCATE t", skip.clone(), true),
+        ("DROP TABLE fresh", skip.clone(), true),
+        ("TRUNCATE done", skip, false),
+        ("TRUNCATE t", Vec::new(), false),
+    ] {
+        let config = Config { operators, ..config(SHAPE) };
+        let mut script = Script::new(config.clone(), during_copy(&config), CREATE);
+        script.run(&binlog(sql)).unwrap();
+        assert_eq!(script.engine.take_committed().table_defs.iter().any(|it| it.loses_rows), expected, "{sql}");
+    }
+}
+
+#[test]
 fn a_shard_is_restarted_when_it_begins_to_wait_for_the_lock() {
     let merges = Merges { is_sharded: true, targets: [t()].into(), ..Merges::default() };
     let config = Config { merges, ..config(SHAPE) };

@@ -10,30 +10,36 @@ use std::collections::BTreeMap;
 use dm_ddl::{EventKind, Piece, StatementKind};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
+use dm_row::cascade::HeldRows;
 use dm_schema::{KeptRows, StoredTableDef, changed_tables::changed_tables};
 
-use crate::engine::{ddl::plan::DdlPlan, state::Schemas};
+use crate::engine::{
+    ddl::plan::DdlPlan,
+    state::{Schemas, UnfinishedTables},
+};
 
 /// Attaches the marks to `stored`, the table definitions that are committed with the DDL, adding entries where needed.
 /// `living_on`: tables that an online schema change only replaces.
 pub(super) fn record(
     schemas: &Schemas,
+    unfinished: &UnfinishedTables,
     plan: &DdlPlan,
     living_on: &[TableName],
     ddl: SequenceNumber,
     stored: &mut Vec<StoredTableDef>,
 ) {
     for (table, kept) in find(schemas, plan, stored).into_iter().filter(|(table, _)| !living_on.contains(table)) {
+        let loses_rows = matches!(kept, KeptRows::In(_)) && unfinished.held(&table) != HeldRows::All;
         let kept_rows = Some(Box::new(kept));
         if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
-            entry.kept_rows = kept_rows;
+            (entry.kept_rows, entry.loses_rows) = (kept_rows, loses_rows);
         } else if plan.followed.iter().all(empties) {
             // TRUNCATE changes no definition, so store the unchanged one to carry the mark.
             let entry = schemas.table_defs.entry(&table, ddl);
-            stored.push(StoredTableDef { existence: Existence::Exists, kept_rows, ..entry });
+            stored.push(StoredTableDef { existence: Existence::Exists, kept_rows, loses_rows, ..entry });
         } else if plan.followed.iter().all(|piece| piece.kind() == StatementKind::DropTable) {
             // The dropped table was not tracked, so it has no entry yet.
-            stored.push(StoredTableDef { kept_rows, ..schemas.table_defs.entry(&table, ddl) });
+            stored.push(StoredTableDef { kept_rows, loses_rows, ..schemas.table_defs.entry(&table, ddl) });
         }
     }
 }

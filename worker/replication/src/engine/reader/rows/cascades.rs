@@ -108,7 +108,7 @@ impl CascadePlanner<'_> {
             },
         };
         let cascades = Arc::clone(self.foreign_keys.cascades());
-        // The order of the copy rules out an undecidable cascade, unless a DDL has changed the tables meanwhile.
+        // The copy is optimistic about cycles and about chunk keys that cascade. This error restarts the table (ADR 102).
         let reach = self.reach(&parent.table, &action).map_err(|Undecidable(table)| {
             self.cursor.error(&Error::FkGroupApart { table: table.clone() }).about([table])
         })?;

@@ -1,0 +1,89 @@
+//! Records, applies and reports the [incidents](Incident) of the copy (ADR 102).
+//!
+//! They are stored in the target. So a table that cascades keep restarting gets one view whichever worker copies it,
+//! and the status still names a table whose filters did not hold after the copy has ended.
+
+use dm_copy_plan::order::{MAX_CASCADE_RESTARTS, OneView};
+use dm_model::TableName;
+use dm_store::fence::copy_incident::{self, Incident};
+use dm_subtask::end::EarlyEnd;
+use tracing::warn;
+
+use crate::{Round, RoundKind};
+
+const TOO_LATE: &str = "was not copied completely from the first read view, so its filters did not hold for all rows";
+
+impl Round<'_> {
+    /// Gives one view to the tables that cascades must not restart. Call it whenever `order` or `known` is renewed.
+    pub(crate) fn limit_cascade_restarts(&mut self) {
+        for ((table, incident), n_times) in &self.incidents {
+            if *incident == Incident::CascadeRestart && *n_times >= MAX_CASCADE_RESTARTS {
+                self.order.forbid_restarts(table, OneView::Restarts);
+            }
+        }
+        // A `table copy` empties the target whatever it holds.
+        for (table, known) in self.known.iter().filter(|_| self.kind != RoundKind::TableCopy) {
+            if !known.found_empty && self.order.may_be_restarted(table) {
+                self.order.forbid_restarts(table, OneView::OtherRows);
+            }
+        }
+    }
+
+    /// Records which filters cannot hold for `tables`, whose rows this round is about to read.
+    pub(super) async fn record_unfiltered(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
+        if self.kind != RoundKind::Later {
+            return Ok(());
+        }
+        let mut new = Vec::new();
+        for table in tables {
+            let changes = self.order.filtered_changes(table);
+            for (is_filtered, incident) in [
+                (changes.deletes, Incident::UnfilteredDeletes),
+                (changes.inserts, Incident::UnfilteredInserts),
+                (changes.updates, Incident::UnfilteredUpdates),
+            ] {
+                if is_filtered && !self.incidents.contains_key(&(table.clone(), incident)) {
+                    new.push((table.clone(), incident));
+                }
+            }
+        }
+        if new.is_empty() {
+            return Ok(());
+        }
+        let target = &self.ownership.target;
+        let statements = Vec::from_iter(new.iter().map(|(table, kind)| copy_incident::add(target, table, *kind)));
+        self.write(&statements).await?;
+        for (table, incident) in new {
+            warn!(%table, effect = describe(incident), "a filtered table is copied from a later read view");
+            self.incidents.insert((table, incident), 1);
+        }
+        self.show_incidents();
+        Ok(())
+    }
+
+    /// Publishes the incidents in the status. Restarts only matter once they have cost an unfinished table its rounds.
+    pub(crate) fn show_incidents(&self) {
+        let mut lines = Vec::new();
+        for ((table, incident), n_times) in &self.incidents {
+            if *incident != Incident::CascadeRestart
+                || (*n_times >= MAX_CASCADE_RESTARTS && !self.ledger().is_done(table))
+            {
+                lines.push(format!("{table} {}", describe(*incident)));
+            }
+        }
+        self.ownership.context.cell.update(|view| view.progress.copy_incidents = lines);
+    }
+}
+
+/// The rest of a sentence that begins with the table's name.
+fn describe(incident: Incident) -> String {
+    match incident {
+        Incident::RemovedRows => {
+            "may lack rows: a DDL that DM did not replicate removed them from the source before they were copied".into()
+        }
+        Incident::UnfilteredDeletes => format!("{TOO_LATE}: rows that were deleted during the copy may be missing"),
+        Incident::UnfilteredInserts => format!("{TOO_LATE}: rows that were inserted during the copy may be present"),
+        Incident::UnfilteredUpdates => format!("{TOO_LATE}: updates during the copy may have been applied"),
+        Incident::CascadeRestart => format!("keeps one read view until it is copied, because {}", OneView::Restarts),
+    }
+}
