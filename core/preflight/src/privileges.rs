@@ -125,11 +125,6 @@ impl<'a> Side<'a> {
         } else {
             Duty::STREAM
         }));
-        // Without GTIDs, a consistent snapshot needs one of the two locks.
-        let [for_server, for_tables] = [Duty::LockServer, Duty::LockTables].map(|duty| self.lacking_now(&[duty]));
-        if !facts.has_gtid() && !for_server.is_empty() && !for_tables.is_empty() {
-            essential.extend(if platform.provider.is_some() { for_tables } else { for_server });
-        }
         self.essential = essential;
         self.duties = Duty::to_copy(platform);
         if migration.copy_only {

@@ -1,6 +1,8 @@
 //! A copy that cannot lock the source at once lets the application write, and shows whom it waits for.
 
-use anyhow::{Result, ensure};
+use std::cell::Cell;
+
+use anyhow::{Context, Result, ensure};
 use dm_tests::{
     ServerOptions, Version,
     pair::Pair,
@@ -11,7 +13,7 @@ use mysql_async::prelude::Queryable;
 
 const MARIADB: Version = Version::MARIADB_10_11;
 
-/// MySQL without GTIDs needs a lock.
+/// The source has no GTIDs.
 async fn start(source: Version, consistency: &str) -> Result<Pair> {
     let options = ServerOptions::default().with_gtid(false).with_time_zone("Asia/Tokyo");
     let mut pair = Pair::start_with(source, options, MARIADB).await?;
@@ -68,11 +70,69 @@ async fn mysql_is_not_flushed_behind_a_long_select() -> Result<()> {
     finish(&pair, run).await
 }
 
-#[tokio::test]
-async fn mysql_is_copied_with_table_locks_beside_a_long_select() -> Result<()> {
-    let pair = start(Version::MYSQL_5_7, "auto").await?;
+async fn n_executed(pair: &Pair, counter: &str) -> Result<u64> {
+    let row: Option<(String, u64)> =
+        pair.source.root().await?.query_first(format!("SHOW GLOBAL STATUS LIKE '{counter}'")).await?;
+    Ok(row.context("no such counter")?.1)
+}
+
+/// In the table without a key, a view at a wrong position loses or repeats rows.
+async fn mysql_is_not_locked_under_writes(source: Version) -> Result<()> {
+    let pair = start(source, "auto").await?;
+    // Each commit stays in the binlog for a while before it is visible.
+    pair.source.execute_as_root(&["SET GLOBAL binlog_group_commit_sync_delay = 5000"]).await?;
     start_long_select(&pair).await?;
-    finish(&pair, pair.begin().await?).await
+    let n_locks =
+        async || anyhow::Ok(n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?);
+    let (n_before, is_done, mut conn) = (n_locks().await?, Cell::new(false), pair.source.session().await?);
+    let write = async {
+        while !is_done.get() {
+            conn.query_drop("INSERT INTO app.t VALUES (4)").await?;
+            conn.query_drop("DO SLEEP(0.01)").await?;
+        }
+        anyhow::Ok(())
+    };
+    let (run, ()) = tokio::try_join!(async { pair.begin().await.inspect(|_| is_done.set(true)) }, write)?;
+    assert_eq!(n_locks().await?, n_before);
+    finish(&pair, run).await
+}
+
+#[tokio::test]
+async fn mysql_5_7_is_not_locked_under_writes() -> Result<()> {
+    mysql_is_not_locked_under_writes(Version::MYSQL_5_7).await
+}
+
+#[tokio::test]
+async fn mysql_8_4_is_not_locked_under_writes() -> Result<()> {
+    mysql_is_not_locked_under_writes(Version::MYSQL_8_4).await
+}
+
+/// A commit in another database waits for a semi-synchronous replica, so the source has no moment without commits.
+#[tokio::test]
+async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Result<()> {
+    let mut pair = start(Version::MYSQL_8_4, "auto").await?;
+    pair.instance += ", block-allow-list: only";
+    pair.sections += "\nblock-allow-list: {only: {do-dbs: [app]}}";
+    // An old InnoDB transaction would postpone the lock.
+    pair.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (v INT) ENGINE = MyISAM"]).await?;
+    let semi_sync = [
+        "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
+        "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON",
+    ];
+    pair.source.execute_as_root(&semi_sync).await?;
+    start_long_select(&pair).await?;
+    let mut writer = pair.source.session().await?;
+    let written = tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
+    let until_counted = async |counter: &str| {
+        wait::until(counter, LIMIT, || async { Ok((n_executed(&pair, counter).await? > 0).then_some(())) }).await
+    };
+    until_counted("Rpl_semi_sync_source_wait_sessions").await?;
+    let (n_flushes, run) = (n_executed(&pair, "Com_flush").await?, pair.spawn().await?);
+    until_counted("Com_unlock_tables").await?;
+    assert_eq!(n_executed(&pair, "Com_flush").await?, n_flushes);
+    pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
+    written.await??;
+    finish(&pair, run).await
 }
 
 async fn table_locks_give_way_behind_a_transaction(source: Version) -> Result<()> {

@@ -183,10 +183,11 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
         let sql = format!("SELECT COUNT(*) FROM {schema}.t");
         wait::until(&sql, LIMIT, || async { Ok((bench.number_on_target(&sql).await? == 1).then_some(())) }).await?;
     }
-    // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks.
+    // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks. MySQL needs no lock.
     let locks: Option<(String, u64)> =
         bench.source.root().await?.query_first("SHOW GLOBAL STATUS LIKE 'Com_unlock_tables'").await?;
-    ensure!(locks.as_ref().is_some_and(|(_, n)| *n >= 2), "{locks:?}");
+    let needs_lock = bench.source.kind() == ServerKind::MariaDb;
+    ensure!(locks.as_ref().is_some_and(|(_, n)| if needs_lock { *n >= 2 } else { *n == 0 }), "{locks:?}");
     decide(&bench, "XA COMMIT 'long'").await?;
     bench.settle_same(&run, &["app", "added"]).await?;
     run.drain().await

@@ -39,8 +39,8 @@ rows! {
     InspectInnoDb, "both", "see long statements, and truncated or swapped tables";
     ReadBinlogPosition, "source", "read the binlog position";
     ReadBinlog, "source", "read the binlog";
-    LockServer, "source", "take [a brief lock](../reference/copy.md#locks-at-the-start-of-a-copy) for a read view";
-    LockTables, "source", "take that lock on tables instead";
+    LockTables, "source", "take [a brief lock](../reference/copy.md#locks-at-the-start-of-a-copy) for a read view";
+    LockServer, "source", "take the global read lock instead";
     ReleaseTables, "source", "let DDL run during a round of the copy";
     ListPreparedXa, "source", "wait for prepared [XA transactions](../reference/sources.md#xa-transactions)";
     ReadReplicaStatus, "both", "read the status of a replica";
@@ -104,9 +104,8 @@ fn source() -> String {
     sql(&[
         CREATE_USER.to_owned(),
         statements(MYSQL, &[Duty::to_copy(MYSQL).as_slice(), Duty::REPLICATE].concat(), &shops()),
-        statements(MYSQL, &[Duty::LockTables], &shops())
-            + "   -- only where RELOAD cannot be given (consistency: lock)",
-        statements(MARIADB, &[Duty::ReleaseTables], &shops()) + "   -- only where the source is MariaDB",
+        statements(MARIADB, &[Duty::LockServer, Duty::ReleaseTables], &shops())
+            + "   -- only where the source is MariaDB",
     ])
 }
 

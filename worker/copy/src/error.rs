@@ -21,7 +21,7 @@ const LOCK: Code = Code::new(
     Class::DumpUnit,
     Scope::Upstream,
     Level::High,
-    "Grant RELOAD or LOCK TABLES on the source; one that uses GTIDs may also just be left without writes while the copy begins.",
+    "Grant LOCK TABLES on the migrated databases of the source. `--consistency flush` needs RELOAD instead.",
 );
 /// The copy of a table has to begin again, but its rows in the target cannot be distinguished from other rows.
 pub const CANNOT_EMPTY: Code = Code::new(
@@ -247,7 +247,7 @@ impl Coded for Error {
             Self::CannotEmpty { .. } | Self::NotEmpty { .. } => CANNOT_EMPTY,
             Self::View(ViewError::Prepared { .. }) => PREPARED,
             Self::NoBinlog => NO_BINLOG,
-            Self::View(ViewError::NoView(_) | ViewError::NoProof) => LOCK,
+            Self::View(ViewError::NoView(_)) => LOCK,
             Self::View(_) => READ,
             Self::Refused { number, .. } => workaround::specific(ROWS_REFUSED, Some(*number)),
             Self::NoCharacter { .. } => Code { workaround: CORRECT_TEXT, ..ROWS_REFUSED },

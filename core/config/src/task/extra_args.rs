@@ -15,15 +15,14 @@ pub enum Compression {
 /// How the full copy finds its snapshot position: the binlog position that corresponds to the copied rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotConsistency {
-    /// Without a lock where the server reports the binlog position of a read view; else `Flush`, else `Lock`, else
-    /// `None`.
+    /// `None`, else `Lock`. On MariaDB, where it blocks no reads, `Flush` comes before `Lock`.
     #[default]
     Auto,
     /// `FLUSH TABLES WITH READ LOCK` for the snapshot position.
     Flush,
     /// `LOCK TABLES … READ` for the snapshot position.
     Lock,
-    /// Without a lock: a moment at which nothing is written is looked for.
+    /// Without a lock: MariaDB reports the position, and in MySQL a moment without commits is looked for.
     None,
 }
 

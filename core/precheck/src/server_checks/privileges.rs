@@ -29,9 +29,10 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
     let avoid = |provider| format!("If {provider} denies that privilege, run no DDL on the source during the copy.");
     let blocked = warning(Duty::ReleaseTables, "DDL on a source table is blocked until the full copy ends");
     findings.extend(blocked.map(|finding| finding.on_provider(provider, avoid)));
-    if let Some(provider) = provider.filter(|_| product != Product::MariaDb && !schemas.is_empty()) {
-        let without = format!("the copy may not start, because {provider} can deny FLUSH TABLES WITH READ LOCK");
-        findings.extend(warning(Duty::LockTables, &without));
+    if product == Product::MySql && !schemas.is_empty() {
+        let without = "the copy cannot open a read view while the source commits without a pause, unless the task has \
+                       `--consistency flush`";
+        findings.extend(warning(Duty::LockTables, without));
     }
     findings
 }
@@ -137,9 +138,10 @@ mod tests {
         let severities = |platform, held| -> Vec<CheckState> {
             to_copy(&account(platform, held), &["s"]).iter().map(|finding| finding.severity).collect()
         };
-        assert_eq!(severities(MYSQL, "SELECT, PROCESS ON *.*"), []);
-        assert_eq!(severities(MYSQL, "SELECT ON *.*"), [Warn]);
-        assert_eq!(severities(MYSQL, "RELOAD ON *.*"), [Fail, Warn]);
+        assert_eq!(severities(MYSQL, "SELECT, PROCESS, LOCK TABLES ON *.*"), []);
+        assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD ON *.*"), [Warn]);
+        assert_eq!(severities(MYSQL, "SELECT, LOCK TABLES ON *.*"), [Warn]);
+        assert_eq!(severities(MYSQL, "LOCK TABLES ON *.*"), [Fail, Warn]);
         assert_eq!(severities(MARIADB, "SELECT, PROCESS ON *.*"), [Warn]);
         assert_eq!(severities(MARIADB, "SELECT, PROCESS, BINLOG ADMIN ON *.*"), []);
     }

@@ -3,10 +3,11 @@
 //! Locks are held as shortly as possible. Each lock has a connection of its own, which is closed when anything fails. A
 //! view without a binlog has an empty location.
 //!
-//! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. MariaDB reports each snapshot's position, so it
-//! is first tried without a lock. Otherwise the snapshots start under a read lock or, if none can be had, in an
-//! interval without commits.
+//! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. By default that is first tried without a lock:
+//! MariaDB reports each snapshot's position, and in MySQL the snapshots start between two commits. Otherwise they start
+//! under a lock that lets the application read (ADR 104).
 
+mod between_commits;
 mod error;
 mod on_replica;
 pub mod prepared_xa;
@@ -39,7 +40,7 @@ pub struct ReadView {
 }
 
 const SAVEPOINT: &str = "dm_view";
-/// How often an interval without writes is looked for.
+/// How often MariaDB is asked for equal positions if it cannot be locked.
 const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
@@ -84,7 +85,8 @@ async fn try_open(
     let server = one_server(&mut readers).await?;
     let view = |readers, location| Some(ReadView { readers, server: server.server_uuid.clone(), location });
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
-    if without_lock && facts.flavor == Flavor::MariaDb && facts.log_bin {
+    let is_reported = facts.flavor == Flavor::MariaDb && facts.log_bin;
+    if without_lock && is_reported {
         if let Some(location) = reported_by_server(&mut readers).await? {
             info!(%location, "consistent view without a lock");
             return Ok(view(readers, location));
@@ -97,6 +99,13 @@ async fn try_open(
             }
         }
     }
+    let is_searched = without_lock
+        && facts.flavor == Flavor::MySql
+        && between_commits::is_provable(&mut readers[0], &server, lock.tables).await?;
+    if is_searched && let Some(location) = between_commits::find(&mut readers, &server).await? {
+        info!(%location, "consistent view without a lock");
+        return Ok(view(readers, location));
+    }
     roll_back(&mut readers).await?;
     let location = match lock.acquire(&mut readers[0], &server).await? {
         LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, facts).await {
@@ -106,14 +115,18 @@ async fn try_open(
             }
             location => location?,
         },
-        LockOutcome::Busy if without_lock && facts.log_bin && facts.has_gtid() => {
-            let Some(location) = quiet(&mut readers, facts).await? else { return Ok(None) };
+        LockOutcome::Busy if without_lock && is_reported => {
+            let Some(location) = quiet(&mut readers, &server).await? else { return Ok(None) };
             location
         }
         LockOutcome::Busy => return Ok(None),
+        LockOutcome::Denied if is_searched => return Err(Error::NoView(None)),
         LockOutcome::Denied => {
-            warn!("no lock on the source: looking for an interval without writes");
-            quiet(&mut readers, facts).await?.ok_or(Error::NoView(None))?
+            if consistency == SnapshotConsistency::Auto && !is_reported {
+                warn!("the source denies a lock, and does not log all changes: one connection reads all tables");
+                readers.truncate(1);
+            }
+            quiet(&mut readers, &server).await?.ok_or(Error::NoView(None))?
         }
     };
     info!(%location, "consistent view");
@@ -125,6 +138,7 @@ async fn begin_under_lock(mut locker: Conn, readers: &mut [Conn], facts: &Server
     begin(readers).await?;
     let location = position(&mut locker, facts).await?;
     locker.query_drop("UNLOCK TABLES").await.map_err(Error::Read)?;
+    set_savepoints(readers).await?;
     // If the connection does not close, the server ends it.
     let _ = locker.disconnect().await;
     Ok(location)
@@ -168,25 +182,30 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
 /// Ends the transactions of an earlier try, which the next one would commit. In a session that must write to the binlog,
 /// the savepoint has something to commit: that would wait for our lock, and must not reach the binlog of a replica.
 async fn roll_back(readers: &mut [Conn]) -> Result<(), Error> {
-    try_join_all(readers.iter_mut().map(|conn| conn.query_drop("ROLLBACK"))).await.map(drop).map_err(Error::Read)
+    execute(readers, "ROLLBACK").await
+}
+
+/// Starts the snapshots. It also ends the transactions of an earlier try.
+async fn begin(readers: &mut [Conn]) -> Result<(), Error> {
+    execute(readers, "START TRANSACTION WITH CONSISTENT SNAPSHOT").await
+}
+
+/// Completes a view whose location is known, so that [`release`] works.
+async fn set_savepoints(readers: &mut [Conn]) -> Result<(), Error> {
+    execute(readers, &format!("SAVEPOINT {SAVEPOINT}")).await
 }
 
 /// All at once, because the source may be locked meanwhile.
-async fn begin(readers: &mut [Conn]) -> Result<(), Error> {
-    try_join_all(readers.iter_mut().map(begin_one)).await.map(drop).map_err(Error::Read)
-}
-
-async fn begin_one(conn: &mut Conn) -> mysql_async::Result<()> {
-    // Also ends the transaction of an earlier try.
-    conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
-    conn.query_drop(format!("SAVEPOINT {SAVEPOINT}")).await
+async fn execute(readers: &mut [Conn], sql: &str) -> Result<(), Error> {
+    try_join_all(readers.iter_mut().map(|conn| conn.query_drop(sql))).await.map(drop).map_err(Error::Read)
 }
 
 /// False when an `XA COMMIT` may have been running while the views began. One that began earlier is still listed as
 /// prepared, and one that began later is counted.
 async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
     let n_before = xa::n_commits(&mut readers[0]).await?;
-    if xa::prepared(&mut readers[0]).await?.is_some_and(|names| !names.is_empty()) {
+    // Without the privilege to list them, only a server that has never run one is certain to run none.
+    if xa::prepared(&mut readers[0]).await?.map_or(n_before > 0, |names| !names.is_empty()) {
         return Ok(false);
     }
     begin(readers).await?;
@@ -230,52 +249,28 @@ async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Er
             let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::Read)?;
             let Some(text) = text.flatten() else { return Ok(None) };
             let Ok(set) = GtidSet::parse(Flavor::MariaDb, &text) else { return Ok(None) };
+            set_savepoints(readers).await?;
             return Ok(Some(Location::new(first, Some(set))));
         }
     }
     Ok(None)
 }
 
-/// Finds a moment between two transactions, without a lock.
-async fn quiet(readers: &mut [Conn], facts: &ServerFacts) -> Result<Option<Location>, Error> {
-    if !facts.log_bin {
+/// Begins the snapshots on a server that cannot be locked.
+async fn quiet(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Location>, Error> {
+    if !server.log_bin {
         begin(readers).await?;
+        set_savepoints(readers).await?;
         return Ok(Some(Location::default()));
     }
-    if !facts.has_gtid() {
-        return Err(Error::NoProof);
+    if server.flavor == Flavor::MySql {
+        return between_commits::find(readers, server).await;
     }
     for _ in 0..QUIET_TRIES {
-        let found = match facts.flavor {
-            Flavor::MariaDb => reported_by_server(readers).await?,
-            Flavor::MySql => between_commits(readers, facts).await?,
-        };
-        if found.is_some() {
-            return Ok(found);
+        if let Some(location) = reported_by_server(readers).await? {
+            return Ok(Some(location));
         }
         tokio::time::sleep(PAUSE_BETWEEN_TRIES).await;
     }
     Ok(None)
-}
-
-/// MySQL writes a transaction to the binlog first. Until the transaction is visible, after a sync of the disk and after
-/// the answers of semi-synchronous replicas, it owns its GTID. So if no GTID is owned after the end of the binlog was
-/// read, and the end is still the same after the views have begun, then the views have exactly the transactions before
-/// that end.
-async fn between_commits(readers: &mut [Conn], facts: &ServerFacts) -> Result<Option<Location>, Error> {
-    let conn = &mut readers[0];
-    let before = position(conn, facts).await?;
-    let owned: Option<Option<String>> = conn.query_first("SELECT @@GLOBAL.gtid_owned").await.map_err(Error::Read)?;
-    if owned.flatten().is_some_and(|owned| !owned.trim().is_empty()) {
-        return Ok(None);
-    }
-    if facts.version_number >= (8, 0, 30) {
-        begin(readers).await?;
-    } else if !begin_between_xa_commits(readers).await? {
-        // Older versions log the COMMIT of an XA transaction whose session has ended before they commit it in the
-        // storage engine.
-        return Ok(None);
-    }
-    let after = position(&mut readers[0], facts).await?;
-    Ok((after.position == before.position).then_some(after))
 }

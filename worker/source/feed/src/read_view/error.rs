@@ -16,10 +16,6 @@ pub enum Error {
         "no consistent snapshot of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
     )]
     NoView(#[source] Option<mysql_async::Error>),
-    #[error(
-        "no consistent snapshot of the source: locks are denied, and without GTIDs it cannot be determined which commits are complete"
-    )]
-    NoProof,
     #[error("connections to the source lead to several servers")]
     SeveralServers,
 }
@@ -31,7 +27,6 @@ impl Error {
             Self::Database(error) => error.retry(),
             Self::Read(error) => dm_mysql::retry(error),
             Self::TableDropped | Self::Prepared { .. } | Self::NoView(_) | Self::SeveralServers => Retry::Backoff,
-            Self::NoProof => Retry::Never,
         }
     }
 }

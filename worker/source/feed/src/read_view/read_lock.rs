@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use dm_config::task::extra_args::SnapshotConsistency;
-use dm_model::{Pauses, TableName};
+use dm_model::{Flavor, Pauses, TableName};
 use dm_mysql::{Connector, ServerFacts, blockers, error_number};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
@@ -49,7 +49,7 @@ enum LockKind {
 pub(super) struct ReadLock<'a> {
     source: &'a Connector,
     consistency: SnapshotConsistency,
-    tables: &'a [TableName],
+    pub(super) tables: &'a [TableName],
     show: &'a (dyn Fn(Option<Wait>) + Sync),
     pauses: Pauses,
     n_failed: u32,
@@ -68,6 +68,8 @@ impl<'a> ReadLock<'a> {
     /// Tries each kind of lock that the task allows, once. `observer` is an idle connection to `server`.
     pub(super) async fn acquire(&self, observer: &mut Conn, server: &ServerFacts) -> Result<LockOutcome, Error> {
         let kinds: &[LockKind] = match self.consistency {
+            // After MySQL's FLUSH TABLES, every reader of a table waits for the statements that have it open.
+            SnapshotConsistency::Auto if server.flavor == Flavor::MySql => &[LockKind::Tables],
             SnapshotConsistency::Auto => &[LockKind::Global, LockKind::Tables],
             SnapshotConsistency::Flush => &[LockKind::Global],
             SnapshotConsistency::Lock => &[LockKind::Tables],
@@ -75,13 +77,13 @@ impl<'a> ReadLock<'a> {
         };
         let mut blockers = Vec::new();
         for &kind in kinds {
-            if kind == LockKind::Tables && self.tables.is_empty() {
-                continue;
-            }
             let mut locker = self.source.connect().await?;
             let facts = dm_mysql::facts(&mut locker).await?;
             if facts.identity() != server.identity() {
                 return Err(Error::SeveralServers);
+            }
+            if kind == LockKind::Tables && self.tables.is_empty() {
+                return Ok(LockOutcome::Held(locker));
             }
             let mut found = match kind {
                 // Never tried in spite of them: even after FLUSH TABLES was killed, MySQL keeps everybody out of a
