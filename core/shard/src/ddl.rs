@@ -38,6 +38,8 @@ pub(crate) struct AnalyzedDdl {
     converts: bool,
     /// The target has run the switch in these statements before, so they must not run as they are written.
     pub(crate) has_run_in_part: bool,
+    /// The clauses in a canonical spelling, if the DDL does nothing but divide the rows into other partitions.
+    pub(crate) repartitioning: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone)]
@@ -90,6 +92,9 @@ impl AnalyzedDdl {
             if !is_same || origin != change.element {
                 ddl.changes.push(change);
             }
+        }
+        if ddl.is_switch() && ddl.switch == text.repartitioning && ddl.changes.is_empty() && ddl.keeps_values() {
+            ddl.repartitioning = Some(text.repartitioning.clone());
         }
         ddl
     }

@@ -241,7 +241,7 @@ impl Fingerprint {
         self.0
     }
 
-    fn of_parts(parts: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn of_parts(parts: impl IntoIterator<Item = String>) -> Self {
         // The hash of a table includes its `tail` verbatim.
         let tail = Vec::from_iter(parts).join("\n");
         Self(Table { tail, ..Table::default() }.hash().chars().take(16).collect())

@@ -4,6 +4,7 @@
 
 mod joining;
 mod late;
+mod partitions;
 mod pass;
 mod pessimistic;
 mod statements;
@@ -149,6 +150,10 @@ impl<'a> Draft<'a> {
         history
             .released
             .retain(|(_, shards)| self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it)));
+        for repartitioning in &mut history.repartitionings {
+            repartitioning.awaited.retain(|shard| self.writers.contains_key(shard) || self.undefined.contains(&shard));
+        }
+        history.repartitionings.retain(|repartitioning| !repartitioning.awaited.is_empty());
         history.forget_oldest();
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use dm_model::SourceId;
 use serde::{Deserialize, Serialize};
 
-use crate::ddl_log::DdlLog;
+use crate::ddl_log::{DdlLog, Fingerprint};
 use crate::element::{Definition, ElementKey};
 use crate::operator::{DdlKind, Shard};
 use crate::rollout::Rollout;
@@ -36,6 +36,17 @@ pub struct History {
     /// The DDLs that shards have passed, and the shards that have joined too late for some of them.
     #[serde(default, skip_serializing_if = "DdlLog::is_empty")]
     pub(crate) ddl_log: DdlLog,
+    /// Optimistic modes: the changes of partitions that the target has run and some shards have not. Oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) repartitionings: Vec<Repartitioning>,
+}
+
+/// A statement such as ADD PARTITION that the target has run for the first shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repartitioning {
+    pub(crate) change: Fingerprint,
+    /// The shards that have yet to come to it.
+    pub(crate) awaited: BTreeSet<Shard>,
 }
 
 /// Identifies the DDL at which a shard waits. `number` is its sequence number.
@@ -52,9 +63,12 @@ impl History {
         self.rollouts.iter().find(|it| it.element == *element)
     }
 
-    /// Keeps the record small. A forgotten entry can make a shard wait, but never lets one pass.
+    /// Keeps the record small. A forgotten entry can make a shard wait, or make the target run a change of partitions again.
     pub(crate) fn forget_oldest(&mut self) {
         const MAX_ENTRIES: usize = 64;
+        // One shard may get the daily partitions of a whole year, one statement each, before the next shard begins.
+        const MAX_REPARTITIONINGS: usize = 400;
+        self.repartitionings.drain(..self.repartitionings.len().saturating_sub(MAX_REPARTITIONINGS));
         self.released.drain(..self.released.len().saturating_sub(MAX_ENTRIES));
         self.retired.drain(..self.retired.len().saturating_sub(MAX_ENTRIES));
     }

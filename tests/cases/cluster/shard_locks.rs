@@ -164,6 +164,26 @@ async fn a_refused_shard_ddl_leaves_the_allow_list_with_its_shard() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_first_shard_adds_a_partition_and_only_all_drop_one() -> Result<()> {
+    const ADD: &str = "ADD PARTITION (PARTITION p1 VALUES LESS THAN (20))";
+    let merge = Merge::servers().await?;
+    for source in ["s1", "s2"] {
+        merge.alter(source, "PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10))").await?;
+    }
+    merge.start_task("task-mode: all\nshard-mode: optimistic", "s1", "").await?;
+    merge.synced().await?;
+    merge.at_source(&format!("ALTER TABLE s1.t {ADD}; INSERT INTO s1.t VALUES (11, 1, 1)")).await?;
+    merge.target_has("SELECT id FROM m.t ORDER BY id", &["1", "2", "11"]).await?;
+    merge.alter("s1", "DROP PARTITION p0").await?;
+    merge.until("shard-ddl-lock", "1 of 2").await?;
+    merge.at_source(&format!("ALTER TABLE s2.t {ADD}; INSERT INTO s2.t VALUES (12, 2, 2)")).await?;
+    merge.target_has("SELECT id FROM m.t ORDER BY id", &["1", "2", "11", "12"]).await?;
+    merge.alter("s2", "DROP PARTITION p0").await?;
+    merge.target_has("SELECT id FROM m.t ORDER BY id", &["11", "12"]).await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
     merge.alter("s1", "ADD c INT AFTER a").await?;

@@ -34,6 +34,9 @@ pub(crate) struct Text {
     pub(super) dropped_constraints: Vec<String>,
     /// Clauses whose effect no table definition shows, in a canonical spelling.
     pub(super) opaque: BTreeSet<String>,
+    /// The opaque clauses that only change how rows are divided into partitions. They remove no row, and the table
+    /// still accepts every row that it accepted before.
+    pub(super) repartitioning: BTreeSet<String>,
     pub(super) empties_partitions: bool,
     /// An opaque part may change the values of existing rows.
     pub(super) may_change_values: bool,
@@ -139,6 +142,12 @@ impl Text {
                 self.empties_partitions = true;
                 self.add_opaque(&sql);
             }
+            Change::Partition(PartitionChange::Add { .. } | PartitionChange::Coalesce) => self.repartition(&sql),
+            // A server refuses to shrink the total range of RANGE partitions. For LIST partitions it silently deletes
+            // the rows whose value is no longer listed.
+            Change::Partition(PartitionChange::Reorganize) if self.plain(&sql).contains(" values less than ") => {
+                self.repartition(&sql);
+            }
             Change::Partition(PartitionChange::Exchange { .. }) => self.refuse(&sql, "it also changes another table"),
             // DISCARD or IMPORT TABLESPACE. `Inert` clauses leave the table definition unchanged.
             Change::Inert | Change::Partition(PartitionChange::Other) if self.plain(&sql).ends_with(" tablespace") => {
@@ -209,6 +218,11 @@ impl Text {
 
     fn add_opaque(&mut self, sql: &str) {
         self.opaque.insert(self.plain(sql));
+    }
+
+    fn repartition(&mut self, sql: &str) {
+        self.add_opaque(sql);
+        self.repartitioning.insert(self.plain(sql));
     }
 
     /// Marks the DDL as one that waits for an operator, who is shown `danger` as the reason.

@@ -128,7 +128,7 @@ impl<'a> Draft<'a> {
             );
             return Err(CohortObstacle { reason, cause: WaitCause::Switch });
         }
-        Ok(())
+        if authority == DdlAuthority::Lock { self.check_partitions(cohort) } else { Ok(()) }
     }
 
     /// Handles a DDL on an element that the lock's record lacks or has in a conflicting form, such as `MODIFY c` after

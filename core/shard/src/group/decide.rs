@@ -198,6 +198,11 @@ impl Group {
         cohort: &Cohort<'a>,
         waiting: &BTreeSet<&Shard>,
     ) -> Result<Draft<'a>, CohortObstacle> {
+        if task.mode != Mode::Pessimistic
+            && let Some(next) = draft.repartition(cohort)
+        {
+            return Ok(next);
+        }
         // A DDL that an operator has forced, or that can harm no other shard, is exempt from some checks.
         let authority =
             if self.are_orders_due(task) && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket)) {

@@ -5,7 +5,7 @@ use dm_model::TableName;
 use super::world::{Phase, World, deliver, table};
 use crate::{LockView, Mode};
 
-/// What is proposed for `s.b1` while `a1` waits at an ALTER TABLE with `clauses`.
+/// What is proposed for `s.b1` while `a1` waits at an ALTER TABLE with `clauses` in the pessimistic mode.
 fn proposed(clauses: &str) -> Option<Vec<String>> {
     let table_def =
         table("(x INT) PARTITION BY RANGE (x) (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9))");
@@ -15,7 +15,7 @@ fn proposed(clauses: &str) -> Option<Vec<String>> {
     }
     world.shard("a1").todo.push_back(clauses.to_owned());
     world.advance("a1");
-    let mut locks = world.leader(Mode::Optimistic);
+    let mut locks = world.leader(Mode::Pessimistic);
     world.stored.keys().for_each(|source| deliver(&mut locks, source, world.report(source)));
     locks.list()[0].statements_for(&TableName::new("s", "b1"))
 }

@@ -18,7 +18,7 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(pessimistic, optimistic, traps, members, late, unlock);
+scripts!(pessimistic, optimistic, traps, members, late, unlock, partitions);
 
 const DROP_TABLE: &str = "DROP TABLE";
 
