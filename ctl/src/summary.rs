@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dm_model::shell_word;
-use dm_proto::pb::{QueryStatusListResponse, Stage, SubTaskStatus, sub_task_status::Status};
+use dm_proto::pb::{DetachedState, QueryStatusListResponse, Stage, SubTaskStatus, sub_task_status::Status};
 use serde::Serialize;
 
 /// The summary, with DM's field names.
@@ -21,6 +21,9 @@ struct TaskSummary {
     #[serde(rename = "taskStatus")]
     task_status: String,
     sources: Vec<String>,
+    /// The original DM lacks this field. A subtask keeps running while its shards wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<String>,
 }
 
 /// Sorted by task and source. `None` when a source could not answer: then the whole answer is printed instead.
@@ -47,6 +50,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
                 task_name: task.to_owned(),
                 task_status: task_status(task, response, &subtasks),
                 sources: subtasks.iter().map(|(source, _)| (*source).to_owned()).collect(),
+                waiting: waiting(task, &subtasks),
             }
         })
         .collect();
@@ -80,6 +84,14 @@ fn task_status(task: &str, response: &QueryStatusListResponse, subtasks: &[(&str
         ),
         (stage, _) => stage.as_str_name().to_owned(),
     }
+}
+
+fn waiting(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> Option<String> {
+    let mut detached =
+        subtasks.iter().filter_map(|(_, subtask)| subtask.replication()).flat_map(|sync| &sync.detached_tables);
+    detached.any(|table| table.state() == DetachedState::WaitingForLock).then(|| {
+        format!("Some shards wait at a DDL. Please run `shard-ddl-lock {}` to get more details.", shell_word(task))
+    })
 }
 
 fn task_stage(subtasks: &[(&str, &SubTaskStatus)]) -> Stage {

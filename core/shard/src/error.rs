@@ -25,6 +25,8 @@ pub enum Error {
     DropsData { statement: String },
     #[error("the DDL of {0} at this position already waits in a shard-DDL lock, so the command would have no effect")]
     InLock(Shard),
+    #[error("this statement cannot replace the DDL of a waiting shard: {statement}")]
+    Replacement { statement: String },
 }
 
 impl Coded for Error {
@@ -47,6 +49,11 @@ impl Coded for Error {
                 60831,
                 "If `query-status` shows an error for this DDL, use the source and the position of that error. \
                  Otherwise use `shard-ddl-lock unlock`.",
+            ),
+            Self::Replacement { .. } => (
+                60835,
+                "Give an ALTER TABLE of the shard that names no other table, and drops no column and no rows. For \
+                 anything else, change the target manually, and run `binlog skip`.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)

@@ -9,6 +9,7 @@ mod forecast;
 mod grid;
 mod members;
 mod refusal;
+mod replace;
 mod unlock;
 mod view;
 

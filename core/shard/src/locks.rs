@@ -131,6 +131,23 @@ impl Locks {
         self.groups.values().filter_map(|group| group.grid(&self.task)).collect()
     }
 
+    /// The merged table and the unlock that carry out `binlog replace` for a waiting shard of the source, or
+    /// `binlog skip` if there are no `statements`. Without a position, the command is for a shard whose DDL conflicts
+    /// with the other shards or needs an operator.
+    ///
+    /// `None` if no such shard waits, or if its lock has an execution, which may be one that the target has refused.
+    pub fn unlock_for_binlog_command(
+        &self,
+        source: &SourceId,
+        position: Option<&BinlogPosition>,
+        statements: &[String],
+    ) -> Option<(TableName, Unlock)> {
+        self.groups.values().find_map(|group| {
+            let (member, position) = group.waiting_at(&self.task, source, position)?;
+            Some((group.target().clone(), Unlock::Replace { member, position, statements: statements.to_vec() }))
+        })
+    }
+
     /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from taking effect.
     ///
     /// # Errors
@@ -183,6 +200,9 @@ impl Locks {
             Unlock::Skip { member } => group?.skip(&self.task, member.as_ref()),
             Unlock::TableGone(shard) => group?.require_copy(shard),
             Unlock::ForceRemove => group?.force_remove(&self.task),
+            Unlock::Replace { member, position, statements } => {
+                group?.replace(&self.task, member, position, statements)
+            }
             Unlock::SourceGone(source) => return self.declare_gone(source),
             Unlock::DroppingData(unlock) => return self.apply_unlock(target, unlock, DataLoss::Accepted),
         }?;

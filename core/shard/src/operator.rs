@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dm_model::{SourceId, TableName, UnixMillis, human};
+use dm_model::{BinlogPosition, SourceId, TableName, UnixMillis, human};
 use serde::{Deserialize, Serialize};
 
 /// How long a DDL waits for the other shards.
@@ -112,6 +112,9 @@ pub enum Unlock {
     ForceRemove,
     /// The wrapped decision, with permission to drop columns or rows in the target (`--drop-data`).
     DroppingData(Box<Unlock>),
+    /// `binlog replace` for the DDL at which the member waits, or `binlog skip` if there are no statements. They run
+    /// on the merged table, and then the member continues as after `Skip`.
+    Replace { member: Shard, position: BinlogPosition, statements: Vec<String> },
 }
 
 /// Whether an unlock may make the target drop columns or rows.

@@ -1,5 +1,6 @@
 //! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a failing DDL. Such a
-//! command stays in the replicated state until the subtask's owner has used it.
+//! command stays in the replicated state until the subtask's owner has used it. For a shard that waits in a shard-DDL
+//! lock, `skip` and `replace` become an unlock.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,11 +8,12 @@ use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
 use dm_mysql::{Connector, Purpose, probe};
 use dm_proto::pb::{self, ErrorOp};
 use dm_state::{
-    Command, State,
-    command::{PutOperator, RemoveOperators, Selection, SetDesiredStage},
+    Command, Reply, State,
+    command::{PutOperator, RemoveOperators, Selection, SetDesiredStage, UnlockShards},
     record::{DesiredStage, Operator, OperatorAction, OperatorAt},
 };
 use serde::Serialize;
+use tracing::info;
 
 use super::{ApiError, PerSource, task::select, wait};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
@@ -29,9 +31,10 @@ pub(crate) async fn handle(
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let mut sources = Vec::new();
-    for id in select(&state, &task, &request.sources)? {
-        let result = one(context, leading, &state, &id, &request, position.as_ref()).await;
-        sources.push(wait::element(&state, &id, result));
+    let selected = select(&state, &task, &request.sources)?;
+    for id in &selected {
+        let result = one(context, leading, &state, id, &selected, &request, position.as_ref()).await;
+        sources.push(wait::element(&state, id, result));
     }
     Ok(PerSource::new(sources))
 }
@@ -50,6 +53,7 @@ async fn one(
     leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
+    selected: &[SubtaskId],
     request: &pb::HandleErrorRequest,
     position: Option<&BinlogPosition>,
 ) -> Result<String, ApiError> {
@@ -67,6 +71,11 @@ async fn one(
             return Err(Error::BadOperation { op: request.op().as_str_name().to_owned(), expected }.into());
         }
     };
+    // A command without a position that is meant for the error of one source must not release a shard of another.
+    let is_for_error = position.is_none() && selected.iter().any(|id| current_error(leading, state, id).is_ok());
+    if !is_for_error && let Some(done) = release_shard(leading, state, id, position, &action).await? {
+        return Ok(done);
+    }
     let at = match position {
         Some(position) => position.clone(),
         None => current_error(leading, state, id)?,
@@ -78,6 +87,32 @@ async fn one(
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
     leading.propose(Command::PutOperator(command)).await?;
     resume(leading, id, position).await
+}
+
+/// Carries out the command for a shard that waits in a lock, and describes the consequences. `None` if it is for none.
+async fn release_shard(
+    leading: &LeaderState,
+    state: &State,
+    id: &SubtaskId,
+    position: Option<&BinlogPosition>,
+    action: &OperatorAction,
+) -> Result<Option<String>, Error> {
+    let statements: &[String] = match action {
+        OperatorAction::Skip => &[],
+        OperatorAction::Replace(statements) => statements,
+        OperatorAction::Inject(_) => return Ok(None),
+    };
+    let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) else { return Ok(None) };
+    let Some((target, unlock)) = locks.unlock_for_binlog_command(&id.source, position, statements) else {
+        return Ok(None);
+    };
+    // Only the plan's errors have their codes.
+    locks.plan_unlock(&target, &unlock)?;
+    info!(task = %id.task, source = %id.source, %target, "a binlog command releases a waiting shard");
+    match leading.propose(Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock })).await?.reply {
+        Reply::Unlocked(done) => Ok(Some(done.join(" "))),
+        reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+    }
 }
 
 /// Refuses a position at which the worker will not look for an operator any more.

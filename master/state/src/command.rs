@@ -10,6 +10,7 @@ use std::fmt;
 
 use dm_access::{Change, Role};
 use dm_model::{Revision, UnixMillis};
+use dm_shard::Unlock;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -42,7 +43,8 @@ pub use crate::apply::{
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
 /// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
-pub const COMMAND_VERSION: u32 = 6;
+/// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock.
+pub const COMMAND_VERSION: u32 = 7;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,7 +191,9 @@ impl Command {
         let grants_proxy = |change: &Change| matches!(change, Change::GrantProxy { .. });
         let has_proxy_role = matches!(self, Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy))
             || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
-        if has_proxy_role {
+        if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
+            7
+        } else if has_proxy_role {
             6
         } else if has_shards_or_tables {
             3

@@ -184,6 +184,23 @@ async fn the_first_shard_adds_a_partition_and_only_all_drop_one() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn binlog_commands_release_a_shard_that_has_added_a_column_again() -> Result<()> {
+    let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
+    merge.at_source("ALTER TABLE s1.t DROP b; ALTER TABLE s1.t ADD b INT; UPDATE s1.t SET b = 5").await?;
+    says(&merge.until("shard-ddl-lock", "would come back").await?, &["--action skip -s s1"])?;
+    merge.until("query-status", "Some shards wait at a DDL").await?;
+    says(&merge.dmctl("binlog skip merge").await?, &["`s1`.`t` goes on", "source 's2' has no error"])?;
+    merge.target_has("SELECT b FROM m.t ORDER BY id", &["5", "7"]).await?;
+    merge.synced().await?;
+
+    merge.at_source("ALTER TABLE s2.t DROP a; ALTER TABLE s2.t ADD a BIGINT; UPDATE s2.t SET a = 1 << 40").await?;
+    merge.until("shard-ddl-lock", "would come back").await?;
+    says(&merge.dmctl("binlog replace merge -s s2 ALTER TABLE s2.t DROP a").await?, &["code=60835"])?;
+    merge.ok("binlog replace merge -s s2 ALTER TABLE s2.t MODIFY a BIGINT").await?;
+    merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "1099511627776"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
     merge.alter("s1", "ADD c INT AFTER a").await?;

@@ -80,6 +80,20 @@ impl<'a> Draft<'a> {
         differing.map(|(_, change)| change.element.clone()).collect()
     }
 
+    /// Whether the cohort only adds columns that its shards had before, and that the target still has with room for
+    /// their values. Its next rows then fit the target as it is.
+    pub(crate) fn only_adds_again(&self, cohort: &Cohort<'_>) -> bool {
+        let shard = &cohort.first().ticket.shard;
+        let is_kept = |ElementChange { element, before, after, .. }: &ElementChange| {
+            let current = self.current(element);
+            before.is_absent()
+                && current.as_column().is_some()
+                && element.covers(&current, after)
+                && !self.record.history.rollout(element).is_some_and(|rollout| rollout.is_filled(shard))
+        };
+        !cohort.is_joining() && !cohort.ddl().is_switch() && cohort.ddl().changes.iter().all(is_kept)
+    }
+
     /// Blocks a change of a column's default while some shards lack the column. All their rows must have the same value
     /// in it until they add it.
     pub(super) fn check_filler(

@@ -191,7 +191,7 @@ impl Group {
     }
 
     /// Applies the task's `shard-mode` to one cohort.
-    fn try_cohort<'a>(
+    pub(super) fn try_cohort<'a>(
         &self,
         task: &TaskSettings,
         draft: &Draft<'a>,

@@ -113,6 +113,11 @@ impl MemberEntry {
         if let MemberActivity::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
     }
 
+    /// The positions by which a `binlog` command can name the DDL at which the shard waits.
+    pub(super) fn positions(&self) -> &[BinlogPosition] {
+        if let MemberActivity::Waiting { positions, .. } = &self.state { positions } else { &[] }
+    }
+
     pub(super) fn after(&self) -> Option<&TableDefId> {
         if let MemberActivity::Waiting { after, .. } = &self.state { Some(after) } else { None }
     }

@@ -6,7 +6,7 @@
 
 use dm_model::{BinlogPosition, SourceId};
 
-use super::members::{MemberActivity, MemberEntry};
+use super::members::MemberEntry;
 use super::{Group, RunningExecution};
 use crate::error::Error;
 use crate::operator::Shard;
@@ -14,10 +14,7 @@ use crate::operator::Shard;
 impl Group {
     /// Fails if a shard waits at this position and does not own a refused execution: the command would have no effect.
     pub(crate) fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
-        let is_there = |entry: &&MemberEntry| {
-            entry.shard.source == *source
-                && matches!(&entry.state, MemberActivity::Waiting { positions, .. } if positions.contains(position))
-        };
+        let is_there = |entry: &&MemberEntry| entry.shard.source == *source && entry.positions().contains(position);
         let refused = self.running.as_ref().filter(|it| it.refusal.is_some()).and_then(RunningExecution::owner);
         match self.entries().find(is_there) {
             Some(entry) if refused.as_ref() != Some(&entry.shard) => Err(Error::InLock(entry.shard.clone())),

@@ -79,7 +79,7 @@ impl Group {
     }
 
     /// Starts an execution without statements, which only records that the shards have passed.
-    fn pass_by_hand(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(super) fn pass_by_hand(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         let mut waiters = self.waiters(task);
         let running = match self.draft(task).filter(|_| self.running.is_none()) {
@@ -232,10 +232,10 @@ fn needs_new_copy(shard: &Shard) -> String {
     format!("{shard} needs a new copy: it is not replicated until then.")
 }
 
-fn runs(sql: &str) -> String {
+pub(super) fn runs(sql: &str) -> String {
     format!("The target runs: {}", shortened(sql))
 }
 
-fn goes_on(shards: &[Shard]) -> String {
+pub(super) fn goes_on(shards: &[Shard]) -> String {
     format!("{} goes on.", some_of(shards))
 }

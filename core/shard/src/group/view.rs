@@ -16,6 +16,7 @@ use crate::rollout::{Rollout, shards_of};
 const EXECUTE: Unlock = Unlock::Execute { member: None };
 const MINORITY: &str =
     " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
+const OLD_VALUES: &str = " After `skip` the shard goes on, and its existing rows keep those values in the target.";
 
 impl LockView {
     /// The waiting DDL as the missing shard `table` has to run it in its source.
@@ -108,6 +109,11 @@ impl Group {
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
                     view.kind = DdlKind::Switch;
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
+                }
+                // A shard whose next rows fit the target can go on without a copy.
+                if matches!(cause, WaitCause::Shards(_)) && draft.only_adds_again(cohort) {
+                    view.reason += OLD_VALUES;
+                    view.workaround = Unlock::Skip { member: Some(cohort.first().ticket.shard.clone()) };
                 }
                 // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the shard in the source
                 // would not end the wait, because replication of that shard has stopped before the DROP.

@@ -95,6 +95,13 @@ impl Stage {
             ["sql_mode", bits] => self.world.sql_mode = bits.parse().unwrap(),
             ["rows", "may", "differ"] => self.world.checks_rows = false,
             ["unlock", ref words @ ..] => self.unlock(&parse_unlock(words)),
+            ["binlog", name] => {
+                let given = if rest.is_empty() { Vec::new() } else { statements(rest) };
+                match self.locks.unlock_for_binlog_command(&source(name), None, &given) {
+                    Some((_, unlock)) => self.unlock(&unlock),
+                    None => self.output.push("> no shard is in conflict".to_owned()),
+                }
+            }
             ref names => names.iter().for_each(|name| self.world.shard(name).todo.push_back(rest.to_owned())),
         }
     }
@@ -185,6 +192,7 @@ fn print_unlock(unlock: &Unlock) -> String {
         Unlock::Skip { .. } => "skip".to_owned(),
         Unlock::TableGone(shard) => format!("table-gone {shard}"),
         Unlock::SourceGone(source) => format!("source-gone {source}"),
+        Unlock::Replace { member, .. } => format!("replace {member}"),
         Unlock::ForceRemove => "force-remove".to_owned(),
         Unlock::DroppingData(unlock) => format!("{} drop-data", print_unlock(unlock)),
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, DataType, Table, parse_create};
-use dm_model::{Epoch, SourceId, TableName, UnixMillis};
+use dm_model::{BinlogPosition, Epoch, SourceId, TableName, UnixMillis};
 use serde::Serialize;
 
 use crate::alter::follow;
@@ -148,7 +148,7 @@ impl World {
                     sql_mode: self.sql_mode,
                     after,
                     since,
-                    positions: Vec::new(),
+                    positions: vec![BinlogPosition::new("binlog.000001", number)],
                 })
             };
             let (table_def, state) = match shard.phase {

@@ -115,6 +115,8 @@ pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
     let (flag, whom) = match unlock {
         Unlock::Execute { member } => ("--action exec", member.as_ref().map(naming)),
         Unlock::Skip { member } => ("--action skip", member.as_ref().map(naming)),
+        // Only `binlog` commands make this decision. With `unlock`, an operator runs the statements manually.
+        Unlock::Replace { member, .. } => ("--action skip", Some(naming(member))),
         Unlock::TableGone(shard) => ("--gone", Some(naming(shard))),
         Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", shell_word(source.as_str())))),
         Unlock::ForceRemove => ("--force-remove", None),
