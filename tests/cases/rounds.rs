@@ -231,6 +231,43 @@ async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> 
     ensure_merged(&pair, "id, w").await
 }
 
+/// The rows of a merged table cannot be deleted for one shard, so the copy has to continue with its ranges.
+async fn partly_copied_shards_get_an_unsigned_key(mode: &str) -> Result<()> {
+    const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+    let tables = [("s_1", COLUMNS, "2 * n, n"), ("s_2", COLUMNS, "2 * n + 1, n")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    pair.instance = format!("mydumper: {{{SHORT}}}, route-rules: [r]");
+    pair.sections = format!("throttle: {{copy-rows-per-second: 50}}\n{}", MERGE.replace("optimistic", mode));
+    let task = dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?;
+    task.dmctl("start-task task.yaml").await?;
+    let has = async |sql: &str| {
+        wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? > 0).then_some(())) }).await
+    };
+    has("SELECT COUNT(*) FROM app.s").await?;
+    pair.on_source(&[
+        "ALTER TABLE app.s_1 MODIFY id BIGINT UNSIGNED",
+        "UPDATE app.s_1 SET v = -v",
+        "ALTER TABLE app.s_2 MODIFY id BIGINT UNSIGNED",
+        "UPDATE app.s_2 SET v = -v",
+        "UPDATE app.s_1 SET id = 1 << 63 WHERE id = 2",
+    ])
+    .await?;
+    has("SELECT MAX(v) < 0 AND COUNT(*) < 6000 FROM app.s").await?;
+    task.dmctl("throttle t --copy-rows-per-second 0").await?;
+    task.until("the end of the validation", |it| it.finished_round > 0).await?;
+    ensure_merged(&pair, "id, v").await
+}
+
+#[tokio::test]
+async fn partly_copied_shards_get_an_unsigned_key_optimistically() -> Result<()> {
+    Box::pin(partly_copied_shards_get_an_unsigned_key("optimistic")).await
+}
+
+#[tokio::test]
+async fn partly_copied_shards_get_an_unsigned_key_pessimistically() -> Result<()> {
+    Box::pin(partly_copied_shards_get_an_unsigned_key("pessimistic")).await
+}
+
 #[tokio::test]
 async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     let columns = "id INT PRIMARY KEY, u INT NOT NULL, v INT, KEY v (v), KEY vu (v, u)";

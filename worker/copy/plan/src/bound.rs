@@ -24,6 +24,11 @@ impl Bound {
         Self { literals }
     }
 
+    /// The value of the key's column with this index, if it is an integer.
+    pub(crate) fn integer_at(&self, column_idx: usize) -> Option<i128> {
+        integer(self.literals.iter().nth(column_idx)?)
+    }
+
     /// The stored form: for each column the length of its literal (4 bytes, little endian) and the literal.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.literals.n_bytes() + self.literals.len() * 4);

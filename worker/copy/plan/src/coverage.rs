@@ -39,6 +39,24 @@ pub fn has_same_key(before: &Table, after: &Table) -> bool {
         })
 }
 
+/// Whether every row is inside `ranges` after an ALTER from `before` to `after` exactly if it was before.
+///
+/// Beyond [`has_same_key`], an integer may become UNSIGNED. Such an ALTER fails at a negative value, or turns it into 0
+/// without a strict `sql_mode`. That moves no row across a positive bound.
+pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
+    let (key, mut widened) = (ChunkKey::of(before).map(|key| key.columns).unwrap_or_default(), before.clone());
+    for (column_idx, at) in key.iter().enumerate() {
+        // A bound belongs to the range below it, so it may be 0 unless a later column decides between equal values.
+        let lowest = i128::from(column_idx + 1 < key.len());
+        let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
+        let column = &mut widened.columns[*at];
+        column.unsigned |= column.data_type.integer_bytes().is_some()
+            && after.column(&column.name).is_some_and(|(_, new)| new.unsigned)
+            && bounds.all(|bound| bound.integer_at(column_idx).is_some_and(|value| value >= lowest));
+    }
+    has_same_key(&widened, after)
+}
+
 /// Whether an ALTER from `old` to `new` keeps the column's name and all its values. Charsets are not compared.
 pub fn keeps_values(old: &Column, new: &Column) -> bool {
     use DataType as T;

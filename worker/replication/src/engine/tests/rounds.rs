@@ -87,7 +87,8 @@ fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
             (&swap("MODIFY id SMALLINT NOT NULL"), "t Stale"),
             ("ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (v); move t", "t Stale"),
             ("ALTER TABLE t CHANGE id v INT, CHANGE v id INT, DROP PRIMARY KEY, ADD PRIMARY KEY (id)", "t Stale"),
-            ("ALTER TABLE t MODIFY id INT UNSIGNED NOT NULL", "t Stale"),
+            ("ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL", ""),
+            ("ALTER TABLE t MODIFY id SMALLINT UNSIGNED NOT NULL", "t Stale"),
             ("ALTER TABLE t ADD n INT AUTO_INCREMENT UNIQUE", "t Stale"),
             ("ALTER IGNORE TABLE t ADD w INT", "t Stale"),
             ("ALTER TABLE named MODIFY k VARCHAR(9) COLLATE utf8mb4_general_ci NOT NULL", "named Stale"),
@@ -102,6 +103,15 @@ fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
             ("ALTER TABLE done EXCHANGE PARTITION p0 WITH TABLE fresh", "done Stale, fresh Stale"),
         ],
     );
+}
+
+#[test]
+fn an_unsigned_key_restarts_a_copy_whose_ranges_end_at_a_negative_value() {
+    let config = config(SHAPE);
+    let mut start = during_copy(&config);
+    let negative = Chunk { lower: None, upper: Some(Bound::of_integer(-1)) };
+    start.unfinished.insert(name("t"), Coverage::Ranges(vec![negative]));
+    assert_eq!(effects(config, start, "ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL"), "t Stale");
 }
 
 #[test]

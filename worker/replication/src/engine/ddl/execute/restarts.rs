@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_copy_plan::{
     ChunkKey,
-    coverage::{Coverage, can_locate, has_same_key},
+    coverage::{Coverage, can_locate, keeps_coverage},
 };
 use dm_ddl::{Piece, table::Table};
 use dm_fence::{Existence, Restart};
@@ -75,7 +75,10 @@ impl DdlExecutor<'_> {
                 }
                 (Some(table), ..) => {
                     let after = trial.table(&table).filter(|_| !trial.found().doubts.contains_key(&table));
-                    if !before.zip(after).is_some_and(|(before, after)| self.keeps_ranges(piece, &before, after)) {
+                    if !before
+                        .zip(after)
+                        .is_some_and(|(before, after)| self.keeps_ranges(piece, &table, &before, after))
+                    {
                         found.extend(marker(&found, &table).map(|restart| (table, restart)));
                     }
                 }
@@ -124,9 +127,13 @@ impl DdlExecutor<'_> {
     }
 
     /// Whether the piece has the same effect on the rows of a range, whichever other rows the table has.
-    fn keeps_ranges(&self, piece: &Piece, before: &Table, after: &Table) -> bool {
+    fn keeps_ranges(&self, piece: &Piece, table: &TableName, before: &Table, after: &Table) -> bool {
+        let ranges = match self.unfinished.tables().get(table) {
+            Some(Coverage::Ranges(ranges)) => ranges.as_slice(),
+            Some(Coverage::Restart(_)) | None => &[],
+        };
         let mut key = ChunkKey::of(before).into_iter().flat_map(|key| key.columns).map(|at| &before.columns[at].name);
-        has_same_key(before, after)
+        keeps_coverage(before, after, ranges)
             && can_locate(before) == can_locate(after)
             && key.all(|name| piece.column_name_after(name).is_some_and(|it| it.eq_ignore_ascii_case(name)))
             && !piece.is_alter_ignore()
