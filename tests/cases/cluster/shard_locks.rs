@@ -201,6 +201,33 @@ async fn binlog_commands_release_a_shard_that_has_added_a_column_again() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_column_is_added_between_the_first_views_of_two_sources_pessimistically() -> Result<()> {
+    Box::pin(column_between_first_views(PESSIMISTIC)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_is_added_between_the_first_views_of_two_sources_optimistically() -> Result<()> {
+    Box::pin(column_between_first_views("task-mode: all\nshard-mode: optimistic")).await
+}
+
+/// `s2` starts late. Its precheck is off, because a source that waits for its view has passed that before the DDL.
+async fn column_between_first_views(settings: &str) -> Result<()> {
+    let merge = Merge::servers().await?;
+    let file = merge.task_file(&format!("{settings}\nignore-checking-items: [all]"), "s1", "")?;
+    merge.0.dmctl().ok(&["start-task", "-s", "s1", &file]).await?;
+    merge.target_has("SELECT id FROM m.t", &["1"]).await?;
+    for source in ["s1", "s2"] {
+        merge.alter(source, "ADD note INT DEFAULT 4 AFTER a").await?;
+    }
+    merge.at_source("INSERT INTO s1.t VALUES (3, 3, 5, 7); UPDATE s2.t SET note = 6").await?;
+    merge.until("shard-ddl-lock", "has reported its shards").await?;
+    merge.0.dmctl().ok(&["start-task", "-s", "s2", &file]).await?;
+    merge.target_has("SELECT note FROM m.t ORDER BY id", &["4", "6", "5"]).await?;
+    merge.target_has("SELECT * FROM m.t WHERE id = 3", &["3", "3", "5", "7"]).await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
     merge.alter("s1", "ADD c INT AFTER a").await?;
@@ -352,8 +379,14 @@ impl Merge {
         Ok(merge)
     }
 
-    /// `databases` is the allow list of `s1`, and `instance` has more keys for both sources.
     async fn start_task(&self, settings: &str, databases: &str, instance: &str) -> Result<()> {
+        let answer = self.0.dmctl().json(&["start-task", &self.task_file(settings, databases, instance)?]).await?;
+        ensure!(answer["result"] == true, "{answer}");
+        Ok(())
+    }
+
+    /// `databases` is the allow list of `s1`, and `instance` has more keys for both sources.
+    fn task_file(&self, settings: &str, databases: &str, instance: &str) -> Result<String> {
         let [one, two] = ["s1", "s2"].map(|id| {
             format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m], syncer-thread: 2{instance}}}")
         });
@@ -363,9 +396,7 @@ impl Merge {
              block-allow-list: {{s1: {{do-dbs: [{databases}]}}, s2: {{do-dbs: [s2]}}}}\n",
             self.0.target.port()
         );
-        let answer = self.0.dmctl().json(&["start-task", &self.0.file("merge.yaml", &text)?]).await?;
-        ensure!(answer["result"] == true, "{answer}");
-        Ok(())
+        self.0.file("merge.yaml", &text)
     }
 
     async fn at_source(&self, script: &str) -> Result<()> {

@@ -140,12 +140,34 @@ impl<'a> Round<'a> {
         to: &mut Conn,
     ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), Error> {
         let (mut copies, mut targets) = (BTreeMap::new(), Vec::new());
-        for (table_def, wanted) in target::ensure_tables(to, wanted, self.ownership).await?.into_iter().zip(wanted) {
+        let mut found = target::ensure_tables(to, wanted, self.ownership).await?;
+        if self.kind == RoundKind::First && self.has_shard_ddls() {
+            let mut shards = Vec::new();
+            for (wanted, target_def) in wanted.iter().zip(&found) {
+                let (routed, table_def) = (&tables[wanted.table], &self.known[wanted.table].table_def);
+                let extracted = routed.target.extracted.as_slice();
+                shards.extend((!routed.is_alone).then_some(target::merged::Shard {
+                    wanted,
+                    table_def,
+                    target_def,
+                    extracted,
+                }));
+            }
+            if Box::pin(target::merged::add_columns(to, &shards, self.ownership)).await? {
+                found = target::ensure_tables(to, wanted, self.ownership).await?;
+            }
+        }
+        for (table_def, wanted) in found.into_iter().zip(wanted) {
             let name = wanted.table;
             copies.insert(name.clone(), self.compile(name, &tables[name], &self.known[name], &table_def)?);
             targets.push((name.clone(), table_def));
         }
         Ok((copies, targets))
+    }
+
+    /// Whether a merged table may have columns from the DDL of other shards, which replication brings to this one later.
+    fn has_shard_ddls(&self) -> bool {
+        self.ownership.config.is_sharded() && (self.kind != RoundKind::First || self.follows_binlog)
     }
 
     /// Builds the column mapping from which the table's SELECT and INSERT statements are generated.
@@ -176,9 +198,7 @@ impl<'a> Round<'a> {
             rewrites_json_doubles: false,
             ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
         };
-        // Once replication runs, another shard's DDL may have added columns to the merged table.
-        let is_shard = self.kind != RoundKind::First && self.ownership.config.is_sharded();
-        let mapping = if is_shard { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
+        let mapping = if self.has_shard_ddls() { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
         let refused = |source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source };
         Ok(TableCopy {
             copy: Copy::with_mapping(&spec, mapping.map_err(|error| refused(error.into()))?),

@@ -1,10 +1,12 @@
 //! Creates the databases, sequences and tables that the full copy needs in the target, and inspects those that exist.
 //!
 //! The statements are the source's, translated to the target's dialect and renamed by the task's routes. Several
-//! workers may create the same table at the same time. Nothing is dropped or altered.
+//! workers may create the same table at the same time. Nothing is dropped, and only [`merged`] alters a table.
 //!
 //! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's rules and DDL
 //! translator.
+
+pub(crate) mod merged;
 
 use std::collections::{BTreeMap, BTreeSet};
 
