@@ -5,8 +5,11 @@
 //! all end in `_total`, and dashboards ask for them by name.
 
 use std::{
-    fs,
-    sync::{Arc, Mutex, PoisonError},
+    fmt, fs,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -27,6 +30,9 @@ pub struct Metrics {
     /// Metrics of libraries that DM shows under their own names.
     of_tools: Arc<Mutex<Registry>>,
     started: SystemTime,
+    /// The length of the last text. A worker with hundreds of subtasks has tens of megabytes, which a growing buffer
+    /// would copy several times.
+    last_size_bytes: Arc<AtomicUsize>,
 }
 
 impl Default for Metrics {
@@ -41,6 +47,7 @@ impl Metrics {
             registry: Arc::new(Mutex::new(Registry::with_prefix("dm"))),
             of_tools: Arc::default(),
             started: SystemTime::now(),
+            last_size_bytes: Arc::default(),
         }
     }
 
@@ -56,16 +63,17 @@ impl Metrics {
 
     /// The text of `/metrics`.
     pub fn render(&self) -> String {
-        let mut text = String::new();
+        let expected_bytes = self.last_size_bytes.load(Ordering::Relaxed);
+        let mut out = ClassicText::with_capacity(expected_bytes + expected_bytes / 8);
         for registry in [&self.registry, &self.of_tools] {
-            let mut out = String::new();
             let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Err(error) = text::encode(&mut out, &registry) {
+            if let Err(error) = text::encode_registry(&mut out, &registry) {
                 return format!("# cannot encode metrics: {error}\n");
             }
-            text.push_str(&classic(&out));
         }
+        let mut text = out.text;
         self.process(&mut text);
+        self.last_size_bytes.store(text.len(), Ordering::Relaxed);
         text
     }
 
@@ -135,29 +143,44 @@ fn resident_bytes() -> Option<f64> {
     Some(kib * 1024.0)
 }
 
-/// Converts OpenMetrics text to the classic format: counters lose the suffix that was added to their names, and there
-/// is no end mark.
-fn classic(open_metrics: &str) -> String {
-    let mut out = String::with_capacity(open_metrics.len());
-    let mut counter: Option<&str> = None;
-    for line in open_metrics.lines() {
-        if line == "# EOF" {
-            continue;
-        }
-        if let Some(declared) = line.strip_prefix("# TYPE ") {
-            counter = declared.strip_suffix(" counter");
-        }
-        let rest = counter.and_then(|name| line.strip_prefix(name)).and_then(|rest| rest.strip_prefix("_total"));
-        match (counter, rest) {
-            (Some(name), Some(rest)) => {
-                out.push_str(name);
-                out.push_str(rest);
-            }
-            _ => out.push_str(line),
-        }
-        out.push('\n');
+/// Converts OpenMetrics text to the classic format while it is written: counters lose the suffix that was added to
+/// their names. The encoder ends a write with every line.
+struct ClassicText {
+    text: String,
+    line_start: usize,
+    /// The name of the metric whose lines are being written, if it is a counter.
+    counter: Option<String>,
+}
+
+impl ClassicText {
+    const SUFFIX: &str = "_total";
+
+    fn with_capacity(size_bytes: usize) -> Self {
+        Self { text: String::with_capacity(size_bytes), line_start: 0, counter: None }
     }
-    out
+
+    fn end_line(&mut self) {
+        let line = &self.text[self.line_start..];
+        if let Some(declared) = line.strip_prefix("# TYPE ") {
+            self.counter = declared.strip_suffix(" counter\n").map(str::to_owned);
+        } else if let Some(name) = &self.counter
+            && line.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with(Self::SUFFIX))
+        {
+            let name_end = self.line_start + name.len();
+            self.text.replace_range(name_end..name_end + Self::SUFFIX.len(), "");
+        }
+        self.line_start = self.text.len();
+    }
+}
+
+impl fmt::Write for ClassicText {
+    fn write_str(&mut self, part: &str) -> fmt::Result {
+        self.text.push_str(part);
+        if part.as_bytes().last() == Some(&b'\n') {
+            self.end_line();
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
