@@ -24,6 +24,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, service::Routes};
 
+use crate::proxy_certificates::{self, ProxyCertificates};
+
 /// Callers must present `instance_uuid` as their token. Only the masters know it, and they check the user's role.
 pub(crate) fn routes(
     config: &ResolvedWorker,
@@ -31,10 +33,11 @@ pub(crate) fn routes(
     metrics: Metrics,
     instance_uuid: &str,
     desired: watch::Receiver<Option<Assignments>>,
+    proxies: ProxyCertificates,
     drain: CancellationToken,
 ) -> axum::Router {
-    let service =
-        WorkerService { config: config.clone(), board, metrics, token: Digest::of(instance_uuid), desired, drain };
+    let token = Digest::of(instance_uuid);
+    let service = WorkerService { config: config.clone(), board, metrics, token, desired, proxies, drain };
     Routes::new(WorkerServer::new(service).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)).into_axum_router()
 }
 
@@ -45,16 +48,21 @@ struct WorkerService {
     token: Digest,
     /// Has the key for encrypted passwords.
     desired: watch::Receiver<Option<Assignments>>,
+    proxies: ProxyCertificates,
     drain: CancellationToken,
 }
 
 impl WorkerService {
     /// Returns the message if a master has sent it.
     fn admit<T>(&self, request: Request<T>) -> Result<T, Status> {
-        if token::of_request(request.metadata()).map(Digest::of) != Some(self.token) {
+        if !self.is_from_master(&request) {
             return Err(Status::permission_denied("only the masters of this worker's session may ask"));
         }
         Ok(request.into_inner())
+    }
+
+    fn is_from_master<T>(&self, request: &Request<T>) -> bool {
+        token::of_request(request.metadata()).map(Digest::of) == Some(self.token)
     }
 
     fn check_name(&self, name: &str) -> Result<(), Status> {
@@ -67,11 +75,14 @@ impl WorkerService {
 
 #[tonic::async_trait]
 impl Worker for WorkerService {
-    /// Without the token, the response has only what `/status` and `/metrics` show to everybody.
+    /// Without the token, the response has only what `/status` and `/metrics` show to everybody but a proxy.
     async fn get_diagnostics(
         &self,
         request: Request<pb::GetDiagnosticsRequest>,
     ) -> Result<Response<pb::GetDiagnosticsResponse>, Status> {
+        if !self.is_from_master(&request) && self.proxies.has_sent(request.extensions()) {
+            return Err(Status::permission_denied(proxy_certificates::REFUSAL));
+        }
         self.check_name(&request.get_ref().name)?;
         let (version, metrics) = (version::text(), self.metrics.render());
         let mut response = pb::GetDiagnosticsResponse { result: true, version, metrics, ..Default::default() };

@@ -117,8 +117,16 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         config.self_fence_after,
         secret_key,
     );
-    let api =
-        crate::api::routes(&config, board.clone(), metrics.clone(), &token, session.desired(), shutdown.drain.clone());
+    let proxies = session.proxy_certificates();
+    let api = crate::api::routes(
+        &config,
+        board.clone(),
+        metrics.clone(),
+        &token,
+        session.desired(),
+        proxies.clone(),
+        shutdown.drain.clone(),
+    );
     let ((locks, requests), leader) = (LockClient::channel(), session.leader());
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
     let supervisor = supervisor::SupervisorService::new(
@@ -134,7 +142,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     let readiness = move || attached.borrow().is_some().then_some(()).ok_or("no session with a leader");
     let monitoring = serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), readiness));
     let status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, monitoring.clone()));
-    let routes = api.merge(monitoring).fallback(serve::no_such_path);
+    let routes = api.merge(proxies.keep_out_of(monitoring)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();
     let asking = tasks

@@ -11,6 +11,7 @@ mod api;
 pub mod boot;
 pub mod flags;
 pub mod metrics;
+mod proxy_certificates;
 pub mod session;
 pub mod supervisor;
 pub mod unit;

@@ -48,6 +48,7 @@ use dm_subtask::{
 use self::newest_leader::{LeaderTerm, Newest};
 use crate::{
     metrics::{Operation, ProcessMetrics},
+    proxy_certificates::ProxyCertificates,
     supervisor::applied_revision::AppliedRevision,
 };
 
@@ -110,12 +111,19 @@ pub struct SessionService {
     desired: watch::Sender<Option<Assignments>>,
     leader: watch::Sender<Option<Channel>>,
     name_refused_since: Option<Instant>,
-    /// Stop all subtasks after this long without a leader. With `None` only the fence protects the target.
-    self_fence_after: Option<Duration>,
-    last_contact: Instant,
+    lease: Lease,
+    proxies: ProxyCertificates,
     acted: AppliedRevision,
     /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
+}
+
+/// How long this worker runs its subtasks without a leader.
+#[derive(Debug)]
+struct Lease {
+    /// `self-fence-after`. With `None` only the fence protects the target.
+    limit: Option<Duration>,
+    renewed: Instant,
 }
 
 /// Whether an address is tried only when no master of our cluster has answered at the other addresses.
@@ -164,8 +172,8 @@ impl SessionService {
             desired: watch::Sender::new(None),
             leader: watch::Sender::new(None),
             name_refused_since: None,
-            self_fence_after,
-            last_contact: Instant::now(),
+            lease: Lease { limit: self_fence_after, renewed: Instant::now() },
+            proxies: ProxyCertificates::default(),
             acted: AppliedRevision::default(),
             newest: Newest::default(),
         }
@@ -174,6 +182,11 @@ impl SessionService {
     /// The handle through which the supervisor publishes the revision that it has acted on, for heartbeats.
     pub fn acted(&self) -> AppliedRevision {
         self.acted.clone()
+    }
+
+    /// The names that the leader has sent last.
+    pub(crate) fn proxy_certificates(&self) -> ProxyCertificates {
+        self.proxies.clone()
     }
 
     /// The newest desired state; `None` until a leader has answered.
@@ -349,6 +362,7 @@ impl SessionService {
         self.name_refused_since = None;
         self.logged.clear();
         self.learn_masters(welcome.master_addrs);
+        self.proxies.replace(welcome.proxy_certificates);
     }
 
     fn on_rejected(&mut self, addr: &str, rejected: wire::Rejected) -> Result<(), Error> {
@@ -422,8 +436,9 @@ impl SessionService {
         }
         // a former leader without a majority must not renew anything
         if ack.quorum_lease_valid {
-            self.last_contact = now;
+            self.lease.renewed = now;
             self.newest.confirmed(leader, now);
+            self.proxies.replace(ack.proxy_certificates);
         }
         self.learn_masters(ack.master_addrs);
         true
@@ -431,8 +446,8 @@ impl SessionService {
 
     /// With `self-fence-after`: ends all subtasks when no leader was heard for that long.
     fn self_fence(&mut self) {
-        let Some(limit) = self.self_fence_after else { return };
-        if self.last_contact.elapsed() <= limit {
+        let Some(limit) = self.lease.limit else { return };
+        if self.lease.renewed.elapsed() <= limit {
             return;
         }
         self.desired.send_if_modified(|desired| match desired {

@@ -75,6 +75,12 @@ impl Rules {
         })
     }
 
+    /// The certificate names that have the proxy role.
+    pub fn proxy_certificates(&self) -> Vec<String> {
+        let of_proxies = self.grants.iter().filter(|(_, grant)| grant.role == Role::Proxy && grant.token.is_none());
+        of_proxies.map(|(name, _)| name.clone()).collect()
+    }
+
     /// The rules after all `changes`. `key` must be random; it is used if they add the first admin.
     ///
     /// # Errors

@@ -281,6 +281,7 @@ fn take_heartbeat(
         quorum_lease_valid: leading.cluster.has_quorum_lease(),
         revision: state.applied().0,
         master_addrs: context.cluster.client_addresses(),
+        proxy_certificates: state.access_rules().proxy_certificates(),
     };
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
@@ -304,6 +305,7 @@ fn welcome(context: &Context, leading: &LeaderState, state: &State, session: Ses
         secret_key: secret_key.into(),
         master_addrs: context.cluster.client_addresses(),
         secret_key_kept,
+        proxy_certificates: state.access_rules().proxy_certificates(),
     };
     LeaderMessage { body: Some(Down::Welcome(welcome)) }
 }

@@ -107,8 +107,9 @@ async fn every_method_is_denied(
         };
         let paths = service.methods().map(|method| format!("{}/{}", service.full_name(), method.name()));
         for path in paths.filter(|path| path != ATTACH_PROXY) {
-            // It needs the worker's name, and gives a stranger only what the worker's `/metrics` gives to everybody.
-            let expected = if path == "pb.Worker/GetDiagnostics" { Code::NotFound } else { Code::PermissionDenied };
+            // Without TLS, it gives everybody who knows the worker's name what the worker's `/metrics` gives.
+            let is_public = tls.is_none() && path == "pb.Worker/GetDiagnostics";
+            let expected = if is_public { Code::NotFound } else { Code::PermissionDenied };
             assert_eq!(call(addr, tls, &path, headers).await?, expected, "{path}");
             n_methods += 1;
         }
@@ -196,6 +197,18 @@ async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_n
     admin.ok(&words("access grant ada --role admin")).await?;
 
     let ports = [cluster.master_addr("master1")?, cluster.peer_addr("master1")?, cluster.worker_addr("worker1")?];
+    let scrape = async |name: &str| {
+        let files = ca.path_of(name);
+        let flags =
+            format!("--cacert {} --cert {} --key {}", ca.ca().display(), files.cert.display(), files.key.display());
+        curl(&format!("https://{}/metrics", ports[2]), &words(&flags)).await
+    };
+    // A worker learns of a rule with the answer to its next heartbeat.
+    wait::until("the worker to refuse the proxy", LIMIT, || async {
+        Ok(scrape("web").await.ok().filter(|answer| answer.contains("gets nothing from a worker")))
+    })
+    .await?;
+    has(scrape("ada").await?, "dm_worker_cpu_usage");
     every_method_is_denied(&ports, Some(&web), &[]).await?;
     has(Thief::attach(&ports[0], Some(&web), Bearer::default(), "crm").await?.rejection().await?, "61039");
     assert_eq!(call(&ports[0], Some(&web), ATTACH_PROXY, &[]).await?, Code::Ok);

@@ -94,8 +94,8 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
     let desired = service.desired();
     let (id, epoch) =
         desired.borrow().as_ref().unwrap().subtasks.iter().map(|(id, a)| (id.clone(), a.epoch)).next().unwrap();
-    service.self_fence_after = Some(Duration::ZERO);
-    service.last_contact -= Duration::from_secs(1);
+    service.lease.limit = Some(Duration::ZERO);
+    service.lease.renewed -= Duration::from_secs(1);
     service.self_fence();
     let after = desired.borrow().clone().unwrap();
     assert!(after.subtasks.is_empty() && after.is_ours(&id, epoch), "{after:?}");

@@ -173,7 +173,7 @@ fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Hea
         term: leading.token.term,
         quorum_lease_valid: leading.service.has_quorum_lease(),
         revision: state.applied().0,
-        master_addrs: Vec::new(),
+        ..wire::Ack::default()
     };
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
