@@ -29,7 +29,7 @@ use dm_runtime::{
 };
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +59,9 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
 /// Messages that wait to be sent. A newer heartbeat replaces an older one, so a few are enough.
 const OUTBOX: usize = 4;
+/// After a heartbeat, news wait this long for each subtask that it has reported. Every heartbeat reports all subtasks,
+/// so one for each change would cost quadratic time in the worker and the leader while hundreds start or end.
+const PAUSE_PER_REPORT: Duration = Duration::from_micros(200);
 /// If another process has the name, this one asks again for this long before it gives up: it may be an earlier process
 /// of this worker whose session has yet to expire.
 const NAME_WAIT_LIMIT: Duration = Duration::from_secs(30);
@@ -474,6 +477,7 @@ impl SessionService {
         // If the leader does not answer heartbeats for this long, the stream counts as lost.
         let silence_limit = Duration::from_secs(3);
         let mut last_heard = Instant::now();
+        let mut pause_end = Instant::now();
         loop {
             tokio::select! {
                 biased;
@@ -482,7 +486,7 @@ impl SessionService {
                     let goodbye = WorkerMessage { body: Some(Up::Goodbye(wire::Goodbye { reason: "drained".into() })) };
                     let _ = timeout(ANSWER_LIMIT, async {
                         // send the last reports first, so that the next owner need not read again what is committed
-                        let _ = outbox.send(self.heartbeat(seq + 1)).await;
+                        let _ = outbox.send(WorkerMessage { body: Some(Up::Heartbeat(self.heartbeat(seq + 1))) }).await;
                         let _ = outbox.send(goodbye).await;
                         drop(outbox);
                         while let Ok(Some(_)) = stream.message().await {}
@@ -514,9 +518,9 @@ impl SessionService {
                     Ok(None) => { info!("the leader closed the stream"); return SessionStreamEnd::Lost; }
                     Err(status) => { info!(reason = status.message(), "the stream to the leader broke"); return SessionStreamEnd::Lost; }
                 },
-                () = async { tokio::select! { () = self.board.announced() => {}, () = self.acted.news() => {} } } => {
+                () = news(&self.board, &self.acted, pause_end) => {
                     seq += 1;
-                    if outbox.try_send(self.heartbeat(seq)).is_err() { debug!("outbox is full, the next heartbeat tells"); }
+                    pause_end = offer(&outbox, self.heartbeat(seq));
                 }
                 _ = beat.tick() => {
                     self.self_fence();
@@ -526,19 +530,18 @@ impl SessionService {
                     }
                     seq += 1;
                     dm_subtask::fail_point::pass("report");
-                    if outbox.try_send(self.heartbeat(seq)).is_err() { debug!("outbox is full, heartbeat left out"); }
+                    pause_end = offer(&outbox, self.heartbeat(seq));
                     dm_subtask::fail_point::pass("reported");
                 }
             }
         }
     }
 
-    fn heartbeat(&self, seq: u64) -> WorkerMessage {
+    fn heartbeat(&self, seq: u64) -> wire::Heartbeat {
         // read this before the reports of the subtasks, so that they include everything done until now
         let (revision, leaving) = (self.acted.revision(), self.acted.is_leaving());
         let (subtasks, sources) = (self.board.reports(clock::wall()), self.board.source_reports());
-        let heartbeat = wire::Heartbeat { seq, revision, subtasks, sources, leaving };
-        WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }
+        wire::Heartbeat { seq, revision, subtasks, sources, leaving }
     }
 
     fn on_assignments(&mut self, mut wire: wire::Assignments) {
@@ -577,6 +580,24 @@ impl SessionService {
             newer
         });
     }
+}
+
+/// Returns when the leader should hear of a change, but not before `pause_end`. Cancel safe.
+async fn news(board: &Board, acted: &AppliedRevision, pause_end: Instant) {
+    sleep_until(pause_end).await;
+    tokio::select! {
+        () = board.announced() => {}
+        () = acted.news() => {}
+    }
+}
+
+/// Sends a heartbeat if the outbox has room. Returns the end of the pause that follows it.
+fn offer(outbox: &mpsc::Sender<WorkerMessage>, heartbeat: wire::Heartbeat) -> Instant {
+    let pause = PAUSE_PER_REPORT * u32::try_from(heartbeat.subtasks.len()).unwrap_or(u32::MAX);
+    if outbox.try_send(WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }).is_err() {
+        debug!("outbox is full, heartbeat left out");
+    }
+    Instant::now() + pause
 }
 
 #[cfg(test)]
