@@ -541,7 +541,7 @@ impl SessionService {
         // read this before the reports of the subtasks, so that they include everything done until now
         let (revision, leaving) = (self.acted.revision(), self.acted.is_leaving());
         let (subtasks, sources) = (self.board.reports(clock::wall()), self.board.source_reports());
-        wire::Heartbeat { seq, revision, subtasks, sources, leaving }
+        wire::Heartbeat { seq, revision, subtasks, sources, leaving, handing_over: self.acted.is_handing_over() }
     }
 
     fn on_assignments(&mut self, mut wire: wire::Assignments) {

@@ -11,15 +11,21 @@ mod isolation;
 pub mod plan;
 pub mod relays;
 pub mod subtask;
-mod waves;
 mod workaround;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_model::SubtaskId;
 use dm_runtime::{Shutdown, Tasks, clock};
 use dm_subtask::{assignment::Assignments, lock_client::LockClient, status::Board};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
 use tracing::info;
 
 use self::{
@@ -31,6 +37,13 @@ use crate::{
     metrics::ProcessMetrics,
     supervisor::subtask::{Mailbox, SubtaskRunner},
 };
+
+/// Other workers take over so few sources without a queue, so a worker that shuts down ends them all at once.
+const FEW_SOURCES: usize = 8;
+/// A hand-over may take this long for each source. Nobody may be there to take them, as when a whole cluster stops.
+const HAND_OVER_PER_SOURCE: Duration = Duration::from_millis(100);
+/// This leaves the remaining subtasks 3 s of [`dm_runtime::shutdown::DRAIN_LIMIT`].
+const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The supervisor service.
 #[derive(Debug)]
@@ -70,33 +83,17 @@ impl SupervisorService {
 
     /// Runs until drained or killed.
     pub async fn run(mut self, shutdown: Shutdown) {
-        loop {
-            tokio::select! {
-                biased;
-                () = shutdown.kill.cancelled() => break,
-                () = shutdown.drain.cancelled() => break,
-                Some(id) = self.ended_rx.recv() => {
-                    self.running.remove(&id);
-                    self.reconcile();
-                }
-                changed = self.desired.changed() => {
-                    if changed.is_err() {
-                        break;
-                    }
-                    self.reconcile();
-                }
-            }
+        tokio::select! {
+            biased;
+            () = shutdown.kill.cancelled() => {}
+            () = shutdown.drain.cancelled() => {}
+            () = async { while self.step().await {} } => {}
         }
+        shutdown.kill.run_until_cancelled(self.hand_over()).await;
         // nothing begins any more from here on
         self.acted.leaving();
-        let divided = waves::divide(self.running.keys());
-        for (wave_idx, wave) in divided.into_iter().enumerate() {
-            if wave_idx > 0 && shutdown.kill.run_until_cancelled(tokio::time::sleep(waves::PAUSE)).await.is_none() {
-                break;
-            }
-            for running in wave.iter().filter_map(|id| self.running.get(id)) {
-                running.mailbox.end();
-            }
+        for running in self.running.values() {
+            running.mailbox.end();
         }
         while !self.running.is_empty() {
             tokio::select! {
@@ -113,6 +110,43 @@ impl SupervisorService {
             }
         }
         info!("all subtasks have ended");
+    }
+
+    /// Waits for new assignments or the end of a subtask, and acts on it. False if the session has ended. Cancel safe.
+    async fn step(&mut self) -> bool {
+        tokio::select! {
+            biased;
+            Some(id) = self.ended_rx.recv() => {
+                self.running.remove(&id);
+            }
+            changed = self.desired.changed() => {
+                if changed.is_err() {
+                    return false;
+                }
+            }
+        }
+        self.reconcile();
+        true
+    }
+
+    /// Lets the leader move the sources away as fast as other workers start them (ADR 96). If hundreds ended at once,
+    /// each would stall until the others had taken over all of them.
+    async fn hand_over(&mut self) {
+        let n_sources = self.n_sources();
+        if n_sources <= FEW_SOURCES {
+            return;
+        }
+        info!(n_sources, "handing the sources over");
+        self.acted.hand_over();
+        let limit = HAND_OVER_LIMIT.min(HAND_OVER_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
+        let follow = async { while self.n_sources() > FEW_SOURCES && self.step().await {} };
+        if timeout(limit, follow).await.is_err() {
+            info!(n_sources = self.n_sources(), "ending the sources that no other worker has taken yet");
+        }
+    }
+
+    fn n_sources(&self) -> usize {
+        self.running.keys().map(|id| &id.source).collect::<BTreeSet<_>>().len()
     }
 
     fn reconcile(&mut self) {
@@ -202,8 +236,6 @@ impl SupervisorService {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use dm_model::{ClusterId, Epoch, SourceId, Stage, TaskName};
     use dm_subtask::assignment::{Assignment, PasswordKey};
 
@@ -275,6 +307,48 @@ mod tests {
             !board.open(waited_for, Epoch(6), 3).read().ownership.unsettled,
             "the old epoch is the leader's to fence"
         );
+    }
+
+    #[tokio::test]
+    async fn a_worker_with_many_sources_ends_only_those_that_the_leader_moves_until_few_are_left() {
+        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
+        let board = Board::new();
+        let service = SupervisorService::new(
+            desired.subscribe(),
+            board.clone(),
+            Arc::default(),
+            Tasks::new(),
+            acted.clone(),
+            LockClient::channel().0,
+            Relays::default(),
+        );
+        let id = |idx| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(format!("s{idx}")).unwrap());
+        let wanted = |revision, n_sources: usize| Assignments {
+            revision,
+            cluster_id: ClusterId("c".into()),
+            secret_key: PasswordKey::None,
+            subtasks: (0..n_sources).map(|idx| (id(idx), assignment())).collect(),
+            former: BTreeMap::new(),
+            ending: BTreeSet::new(),
+            relays: Vec::new(),
+        };
+        desired.send_replace(Some(wanted(1, 60)));
+        let running = tokio::spawn(service.run(shutdown.clone()));
+        while acted.revision() != 1 {
+            acted.news().await;
+        }
+        shutdown.drain.cancel();
+        while !acted.is_handing_over() {
+            acted.news().await;
+        }
+        desired.send_replace(Some(wanted(2, 30)));
+        while board.cells().len() > 30 {
+            board.announced().await;
+        }
+        assert_eq!((board.cells().len(), acted.revision(), acted.is_leaving()), (30, 2, false));
+        desired.send_replace(Some(wanted(3, FEW_SOURCES)));
+        running.await.unwrap();
+        assert!(acted.is_leaving() && board.cells().is_empty());
     }
 
     #[tokio::test]

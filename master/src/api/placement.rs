@@ -1,7 +1,7 @@
 //! Where sources run, as operators order it: `drain-worker`, `transfer-source`, `rebalance`, and the reasons in
 //! `list-member --why`.
 //!
-//! The orders are only stored here. The scheduler moves the sources, one after the other.
+//! The orders are only stored here. The scheduler moves the sources.
 
 use std::{sync::Arc, time::Duration};
 

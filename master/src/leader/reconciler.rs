@@ -9,7 +9,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
 use dm_raft::StateChange;
-use dm_state::scheduler::{Balance, LastPlan, Millis, Moves, PlacementStep, Ttl, moving_sources};
+use dm_state::scheduler::{Balance, Health, LastPlan, Millis, Moves, PlacementStep, Ttl, moving_sources};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{MissedTickBehavior, interval, timeout},
@@ -79,6 +79,9 @@ async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut 
     let balance = leading.placements.balance(&state, !state.cluster().rebalancing_off, at);
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
+    }
+    if facts.sessions.values().any(|session| session.health == Health::Draining) {
+        facts.starting = leading.placements.starting(&state, &leading.statuses, at);
     }
     let plan = last_plan.update(&state, facts, balance);
     leading.placements.planned(plan, balance, !moves.is_empty(), at);

@@ -225,6 +225,9 @@ async fn converse(
             message = inbox.message() => match message {
                 Ok(Some(WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) })) => {
                     leading.sessions.heard(stream, now(), heartbeat.leaving);
+                    if heartbeat.handing_over {
+                        leading.sessions.note_handing_over(stream.session);
+                    }
                     let ack = take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
                     // when the queue is full, older answers are still being sent
                     if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {

@@ -11,7 +11,7 @@ use std::{
 use dm_model::{SessionId, SourceId, Stage, UnitKind};
 use dm_state::{
     State,
-    record::DesiredStage,
+    record::{DesiredStage, Subtask},
     scheduler::{Balance, Millis, PlacementPlan},
 };
 
@@ -22,6 +22,8 @@ pub const QUIET: Millis = Millis(10_000);
 /// A source is moved when a worker has at least this many more than another. With a smaller difference nothing is
 /// gained.
 const GAP: usize = 2;
+/// A source counts as starting for at most this long, so that a server that does not answer cannot stop a drain.
+const START_LIMIT: Millis = Millis(5_000);
 
 #[derive(Debug)]
 pub struct Placements {
@@ -74,6 +76,18 @@ impl Placements {
         }
     }
 
+    /// The sources that this leader has placed a moment ago, and that have a subtask which has not begun to run.
+    pub(crate) fn starting(&self, state: &State, statuses: &Statuses, at: Millis) -> BTreeSet<SourceId> {
+        let inner = self.lock();
+        let recent = inner.reasons.iter().filter(|(_, (since, _))| at.0.saturating_sub(since.0) < START_LIMIT.0);
+        let has_begun = |report: &ObservedSubtask| report.stage != Some(Stage::New);
+        recent
+            .map(|(source, _)| source)
+            .filter(|source| state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun)))
+            .cloned()
+            .collect()
+    }
+
     /// Why a source is where it is, and how long ago it was placed, if this leader has placed it.
     pub fn reason(&self, source: &SourceId, at: Millis) -> Option<(Millis, String)> {
         let inner = self.lock();
@@ -96,14 +110,17 @@ impl Placements {
 pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
     state
         .subtasks()
-        .filter(|subtask| {
-            let has_settled = statuses.inspect(&subtask.id, |latest| {
-                subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch) && is_settled(&latest.report)
-            });
-            !subtask.finished && subtask.desired_stage != DesiredStage::Stopped && has_settled != Some(true)
-        })
+        .filter(|subtask| is_awaited(subtask, statuses, is_settled))
         .map(|subtask| subtask.id.source.clone())
         .collect()
+}
+
+/// Whether the subtask has work left, and its present owner has not sent a report that `is_reached` accepts.
+fn is_awaited(subtask: &Subtask, statuses: &Statuses, is_reached: impl Fn(&ObservedSubtask) -> bool) -> bool {
+    let has_reached = statuses.inspect(&subtask.id, |latest| {
+        subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch) && is_reached(&latest.report)
+    });
+    !subtask.finished && subtask.desired_stage != DesiredStage::Stopped && has_reached != Some(true)
 }
 
 /// The subtask replicates or was paused by an operator, as DM demands it for `transfer-source`, and has no error.

@@ -55,11 +55,20 @@ struct Live {
     stream: u64,
     heard: Heard,
     silence: Silence,
-    /// The worker is draining its subtasks and is about to exit.
-    leaving: bool,
+    departure: Departure,
     /// The worker cannot decrypt the passwords that the masters can.
     lacks_key: bool,
     wake: Arc<Notify>,
+}
+
+/// How far the shutdown of a worker has come. It never goes back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Departure {
+    Staying,
+    /// Its subtasks run until the leader moves their sources.
+    HandingOver,
+    /// It ends all its subtasks, and is about to exit.
+    Leaving,
 }
 
 /// A session to end.
@@ -115,7 +124,7 @@ impl Sessions {
             stream: number,
             heard: Heard::At(now),
             silence: Silence::Quiet,
-            leaving: false,
+            departure: Departure::Staying,
             lacks_key: false,
             wake: Arc::clone(&wake),
         };
@@ -146,12 +155,22 @@ impl Sessions {
         if let Some(live) = self.lock().live.get_mut(&stream.session) {
             live.heard = Heard::At(now);
             live.silence = Silence::Quiet;
-            live.leaving |= leaving;
+            if leaving {
+                live.departure = Departure::Leaving;
+            }
         }
     }
 
+    /// The worker wants its sources to be moved away before it shuts down.
+    pub(crate) fn note_handing_over(&self, session: SessionId) {
+        if let Some(live) = self.lock().live.get_mut(&session) {
+            live.departure = live.departure.max(Departure::HandingOver);
+        }
+    }
+
+    /// Whether the worker has begun to shut down.
     pub fn is_leaving(&self, session: SessionId) -> bool {
-        self.lock().live.get(&session).is_some_and(|live| live.leaving)
+        self.lock().live.get(&session).is_some_and(|live| live.departure != Departure::Staying)
     }
 
     /// Whether the process of a session is alive: it has a stream and was heard within `limit`. If it has not reached
@@ -264,10 +283,14 @@ impl Sessions {
             };
             let silent = if session.keepalive_ms > 0 { Millis(session.keepalive_ms) } else { silent };
             let ttl = Ttl::of_keepalive(silent, *grace);
-            let is_leaving = live.get(&session.id).is_some_and(|live| live.leaving);
+            let departure = live.get(&session.id).map_or(Departure::Staying, |live| live.departure);
+            if departure == Departure::Leaving {
+                facts.leaving.insert(session.id);
+            }
             let health = match expire_decision(heard, silence, now, &ttl) {
                 Expiry::Alive { .. }
-                    if is_leaving || state.worker(&session.worker).is_some_and(|worker| worker.drained) =>
+                    if departure != Departure::Staying
+                        || state.worker(&session.worker).is_some_and(|worker| worker.drained) =>
                 {
                     Health::Draining
                 }
@@ -452,7 +475,12 @@ mod tests {
         let sessions = Sessions::new(Millis(0), GRACE);
         let stream = sessions.attach(SESSION, Millis(1_000));
         assert_eq!(health(&sessions, 1_100), Health::Healthy);
+        let is_unpaced = || sessions.facts(&state(0), Millis(1_200), Millis(5_000)).0.leaving.contains(&SESSION);
+        sessions.note_handing_over(SESSION);
+        assert_eq!((health(&sessions, 1_150), is_unpaced()), (Health::Draining, false));
         sessions.heard(&stream, Millis(1_200), true);
+        sessions.note_handing_over(SESSION);
+        assert!(is_unpaced());
         sessions.heard(&stream, Millis(1_300), false);
         assert_eq!(health(&sessions, 1_400), Health::Draining, "there is no way back");
     }

@@ -9,7 +9,10 @@ use dm_state::{
     apply::session::SessionTakeover,
     command::*,
     record::*,
-    scheduler::{Balance, Health, LastPlan, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, plan},
+    scheduler::{
+        Balance, Health, LastPlan, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, moving_sources,
+        plan,
+    },
 };
 use expect_test::expect;
 use names::*;
@@ -194,6 +197,29 @@ fn a_draining_worker_is_emptied_in_order() {
         place s0 on w1 (session 5): the former owner has released it
     "#]]
     .assert_eq(&cluster.settle(Balance::Never));
+}
+
+#[test]
+fn a_draining_worker_gives_sources_away_as_fast_as_they_start_unless_it_leaves() {
+    let mut cluster = Cluster::new(2, 100);
+    cluster.set(1, Health::Suspect, None);
+    cluster.settle(Balance::Never);
+    cluster.set(1, Health::Healthy, None);
+    cluster.set(0, Health::Draining, None);
+    let first = cluster.plan(Balance::Never);
+    assert_eq!(first.moves.len(), 32);
+    cluster.carry_out(&first, usize::MAX);
+    assert!(cluster.plan(Balance::Never).is_empty(), "they are moving");
+
+    cluster.facts.starting = moving_sources(&cluster.state).cloned().collect();
+    cluster.workers_drain();
+    cluster.settle(Balance::Never);
+    assert_eq!(cluster.loads(), [68, 32], "they are starting");
+    cluster.facts.starting.pop_first();
+    assert_eq!(cluster.plan(Balance::Never).moves.len(), 1);
+
+    cluster.facts.leaving.insert(cluster.state.session_of(&worker(0)).unwrap().id);
+    assert_eq!(cluster.plan(Balance::Never).moves.len(), 68);
 }
 
 #[test]

@@ -220,7 +220,7 @@ impl Worker {
                 }
             })
             .collect();
-        let heartbeat = wire::Heartbeat { seq, revision: self.revision, subtasks, sources: Vec::new(), leaving: false };
+        let heartbeat = wire::Heartbeat { seq, revision: self.revision, subtasks, ..wire::Heartbeat::default() };
         WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }
     }
 }

@@ -21,6 +21,7 @@ pub struct AppliedRevision {
 #[derive(Debug, Default)]
 struct Shared {
     revision: AtomicU64,
+    handing_over: AtomicBool,
     leaving: AtomicBool,
     news: Notify,
 }
@@ -32,6 +33,12 @@ impl AppliedRevision {
         self.shared.news.notify_one();
     }
 
+    /// Records that the worker wants its sources to be moved away before it shuts down.
+    pub fn hand_over(&self) {
+        self.shared.handing_over.store(true, Ordering::SeqCst);
+        self.shared.news.notify_one();
+    }
+
     /// Records that the worker is shutting down, and starts no more subtasks.
     pub fn leaving(&self) {
         self.shared.leaving.store(true, Ordering::SeqCst);
@@ -40,6 +47,10 @@ impl AppliedRevision {
 
     pub fn revision(&self) -> u64 {
         self.shared.revision.load(Ordering::SeqCst)
+    }
+
+    pub fn is_handing_over(&self) -> bool {
+        self.shared.handing_over.load(Ordering::SeqCst)
     }
 
     pub fn is_leaving(&self) -> bool {

@@ -120,7 +120,7 @@ impl fmt::Display for Explanation {
                 let health = match health {
                     Health::Healthy => "is healthy",
                     Health::Suspect => "has been silent for a while",
-                    Health::Draining => "is being drained, and no other worker has room",
+                    Health::Draining => "is being drained, and no other worker can take it yet",
                     Health::Lost => "is lost, its session is about to end",
                 };
                 write!(f, "on {worker}, which {health}")

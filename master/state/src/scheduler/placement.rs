@@ -42,6 +42,17 @@ impl Loads {
         loads
     }
 
+    /// Counts only the sources that are moving to a worker or starting there.
+    pub(super) fn arriving(view: &SchedulerView) -> Self {
+        let mut loads = Self(view.workers.keys().map(|name| (name.clone(), 0)).collect());
+        for source in view.sources.values() {
+            for worker in source.on.iter().filter(|_| source.is_starting).chain(&source.moving_to) {
+                loads.add(worker);
+            }
+        }
+        loads
+    }
+
     pub(super) fn add(&mut self, worker: &WorkerName) {
         if let Some(load) = self.0.get_mut(worker) {
             *load += 1;

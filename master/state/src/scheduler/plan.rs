@@ -17,6 +17,10 @@ use super::{
 };
 use crate::command::{Assign, BeginMove, Command, ExpireAndAssign, Place};
 
+/// A drained worker keeps a source while its destination has this many that do not run yet (ADR 96). A source then waits
+/// for at most so many starts, and a move's round trips to the leader still overlap with other moves.
+const MAX_ARRIVING: usize = 32;
+
 /// Whether sources are moved to balance loads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Balance {
@@ -136,7 +140,8 @@ impl Move {
 /// The next moves. Pure: the same view gives the same plan. When all moves are applied and nothing else changes, the
 /// plan is empty after a few rounds.
 pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
-    let mut planner = Planner { view, loads: Loads::of(view), plan: PlacementPlan::default() };
+    let mut planner =
+        Planner { view, loads: Loads::of(view), arriving: Loads::arriving(view), plan: PlacementPlan::default() };
     planner.expire();
     for (id, source) in &view.sources {
         match source.on.as_ref().and_then(|name| Some((name, view.workers.get(name)?.health))) {
@@ -161,6 +166,8 @@ struct Planner<'a> {
     /// `choose` picks a healthy worker: the destination of a pending move, else the source's last worker, else the
     /// least loaded one.
     loads: Loads,
+    /// The part of `loads` that is moving or starting.
+    arriving: Loads,
     plan: PlacementPlan,
 }
 
@@ -253,8 +260,11 @@ impl Planner<'_> {
         }
         if health == Health::Draining
             && let Some((worker, choice)) = self.loads.choose(self.view, source)
+            && (self.arriving.get(&worker) < MAX_ARRIVING
+                || self.view.workers.get(here).is_some_and(|from| from.is_leaving))
         {
             self.loads.add(&worker);
+            self.arriving.add(&worker);
             let reason = Reason::WorkerDraining { worker: here.clone(), choice };
             return self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
         }

@@ -16,6 +16,10 @@ pub struct LeaderFacts {
     pub overdue_moves: BTreeSet<SourceId>,
     /// Sources that are not moved to balance loads: they are starting, copying, or have an error.
     pub unsettled: BTreeSet<SourceId>,
+    /// Sources that were placed a moment ago, and whose subtasks have not all begun to run.
+    pub starting: BTreeSet<SourceId>,
+    /// Draining sessions that end all their subtasks by themselves, so that nothing is gained by moving them slowly.
+    pub leaving: BTreeSet<SessionId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,7 +35,7 @@ pub enum Health {
     Healthy,
     /// Silent for a while: it keeps its sources and gets no new ones.
     Suspect,
-    /// The worker is being drained: its sources move away one after the other, and it gets no new ones.
+    /// The worker is being drained: its sources move away as fast as other workers start them, and it gets no new ones.
     Draining,
     /// Its session ends with the next plan, as `expire_decision` says.
     Lost,
@@ -43,6 +47,8 @@ pub struct WorkerView {
     pub session: SessionId,
     pub health: Health,
     pub capacity: Option<u32>,
+    /// It ends all its subtasks by itself.
+    pub is_leaving: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -54,6 +60,8 @@ pub struct SourceView {
     pub move_overdue: bool,
     /// The source is not moved to balance loads.
     pub unsettled: bool,
+    /// Its worker has got it a moment ago, and is still starting it.
+    pub is_starting: bool,
     /// Subtasks with an owner.
     pub n_owned: usize,
     /// Subtasks that need an owner and have none.
@@ -72,7 +80,12 @@ impl SchedulerView {
             .sessions()
             .map(|session| {
                 let known = facts.sessions.get(&session.id).copied().unwrap_or_default();
-                let view = WorkerView { session: session.id, health: known.health, capacity: known.capacity };
+                let view = WorkerView {
+                    session: session.id,
+                    health: known.health,
+                    capacity: known.capacity,
+                    is_leaving: facts.leaving.contains(&session.id),
+                };
                 (session.worker.clone(), view)
             })
             .collect();
@@ -85,6 +98,7 @@ impl SchedulerView {
                     moving_to: source.moving_to.clone(),
                     move_overdue: facts.overdue_moves.contains(&source.id),
                     unsettled: facts.unsettled.contains(&source.id),
+                    is_starting: facts.starting.contains(&source.id),
                     n_owned: 0,
                     n_waiting: 0,
                 };
