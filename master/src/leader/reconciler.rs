@@ -76,7 +76,7 @@ async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut 
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
-    let balance = leading.placements.balance(&state, !state.cluster().rebalancing_off, at);
+    let balance = leading.placements.balance(&state, &leading.statuses, !state.cluster().rebalancing_off, at);
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
     }

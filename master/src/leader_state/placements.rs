@@ -1,7 +1,8 @@
 //! What the leader remembers about placing sources: why each source is where it is, and since when nothing has changed.
 //!
 //! Loads are balanced only after a quiet time. Each worker that joins, leaves or restarts begins that time again, so a
-//! rolling restart does not move sources around. A new leader begins with the wait.
+//! rolling restart does not move sources around. A new leader begins with the wait. The moves of one *round* of balancing
+//! do not wait for each other, as long as all sources that the round has moved replicate again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +13,7 @@ use dm_model::{SessionId, SourceId, Stage, UnitKind};
 use dm_state::{
     State,
     record::{DesiredStage, Subtask},
-    scheduler::{Balance, Millis, PlacementPlan},
+    scheduler::{Balance, Millis, Move, PlacementPlan, PlacementStep, Reason},
 };
 
 use super::{report::ObservedSubtask, statuses::Statuses};
@@ -37,25 +38,65 @@ struct Inner {
     reasons: BTreeMap<SourceId, (Millis, String)>,
     /// An operator has asked for it. It holds until nothing is left to do.
     now: bool,
+    round: Round,
+}
+
+/// The sources that were moved to balance loads since the last other change.
+#[derive(Debug, Default)]
+struct Round {
+    moving: Option<SourceId>,
+    moved: BTreeSet<SourceId>,
+}
+
+impl Round {
+    /// Notes a planned step. One that does not belong to the round ends it.
+    fn follow(&mut self, planned: &Move) {
+        match (&planned.step, &planned.reason) {
+            (PlacementStep::BeginMove { source, .. }, Reason::Uneven { .. }) => self.moving = Some(source.clone()),
+            (PlacementStep::Assign { source, .. }, Reason::Drained) if self.moving.as_ref() == Some(source) => {
+                self.moved.extend(self.moving.take());
+            }
+            _ => *self = Self::default(),
+        }
+    }
+
+    /// Whether the next source may move at once. A worker on which sources fail must not attract more of them quickly.
+    fn may_continue(&self, state: &State, statuses: &Statuses) -> bool {
+        let mut subtasks = self.moved.iter().flat_map(|source| state.subtasks_of_source(source));
+        self.moving.is_none()
+            && !self.moved.is_empty()
+            && !subtasks.any(|subtask| is_awaited(subtask, statuses, is_settled))
+    }
 }
 
 impl Placements {
     pub fn new(now: Millis) -> Self {
-        let inner = Inner { busy_at: now, sessions: BTreeSet::new(), reasons: BTreeMap::new(), now: false };
+        let inner = Inner {
+            busy_at: now,
+            sessions: BTreeSet::new(),
+            reasons: BTreeMap::new(),
+            now: false,
+            round: Round::default(),
+        };
         Self { inner: Mutex::new(inner) }
     }
 
     /// Whether loads may be balanced now; `on` is the operators' switch.
-    pub fn balance(&self, state: &State, on: bool, at: Millis) -> Balance {
+    pub fn balance(&self, state: &State, statuses: &Statuses, on: bool, at: Millis) -> Balance {
         let mut inner = self.lock();
         let sessions: BTreeSet<SessionId> = state.sessions().map(|session| session.id).collect();
         if sessions != inner.sessions {
             inner.sessions = sessions;
+            inner.round = Round::default();
             inner.busy_at = at;
         }
         inner.reasons.retain(|source, _| state.source(source).is_some());
         let is_quiet = at.0.saturating_sub(inner.busy_at.0) >= QUIET.0;
-        if inner.now || (on && is_quiet) { Balance::AtGap(GAP) } else { Balance::Never }
+        if inner.now || (on && (is_quiet || inner.round.may_continue(state, statuses))) {
+            Balance::AtGap(GAP)
+        } else {
+            Balance::Never
+        }
     }
 
     /// Balance now, without the wait, and also if it is switched off.
@@ -70,6 +111,9 @@ impl Placements {
             inner.busy_at = at;
         } else if balance != Balance::Never && !is_moving {
             inner.now = false;
+        }
+        for planned in &plan.moves {
+            inner.round.follow(planned);
         }
         for (source, reason) in plan.moves.iter().flat_map(|step| step.placed()) {
             inner.reasons.insert(source, (at, reason));
@@ -135,20 +179,42 @@ fn is_settled(report: &ObservedSubtask) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dm_model::WorkerName;
+
     use super::*;
 
     #[test]
+    fn a_round_of_balancing_continues_at_once_until_something_else_is_placed() {
+        let (state, statuses, placements) = (State::default(), Statuses::default(), Placements::new(Millis(0)));
+        let (source, worker) = (SourceId::parse("s").unwrap(), WorkerName::parse("w").unwrap());
+        let balance_after = |step: &PlacementStep, reason| {
+            let plan = PlacementPlan { moves: vec![Move { step: step.clone(), reason }] };
+            placements.planned(&plan, Balance::Never, false, QUIET);
+            placements.balance(&state, &statuses, true, QUIET)
+        };
+        let begin = PlacementStep::BeginMove { source: source.clone(), to: Some(worker.clone()) };
+        let assign = PlacementStep::Assign { source, worker, session: SessionId(1), expect: None };
+        assert_eq!(balance_after(&begin, Reason::Uneven { most: 9, least: 0 }), Balance::Never);
+        assert_eq!(balance_after(&assign, Reason::Drained), Balance::AtGap(GAP));
+        assert_eq!(balance_after(&assign, Reason::Drained), Balance::Never, "an operator has moved it back");
+    }
+
+    #[test]
     fn loads_are_evened_out_only_after_quiet_or_when_asked() {
-        let state = State::default();
+        let (state, statuses) = (State::default(), Statuses::default());
         let placements = Placements::new(Millis(1_000));
-        assert_eq!(placements.balance(&state, true, Millis(10_999)), Balance::Never);
-        assert_eq!(placements.balance(&state, true, Millis(11_000)), Balance::AtGap(GAP));
-        assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::Never);
+        assert_eq!(placements.balance(&state, &statuses, true, Millis(10_999)), Balance::Never);
+        assert_eq!(placements.balance(&state, &statuses, true, Millis(11_000)), Balance::AtGap(GAP));
+        assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::Never);
         placements.balance_now();
-        assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::AtGap(GAP));
+        assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::AtGap(GAP));
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), true, Millis(11_000));
-        assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::AtGap(GAP), "a move is under way");
+        assert_eq!(
+            placements.balance(&state, &statuses, false, Millis(11_000)),
+            Balance::AtGap(GAP),
+            "a move is under way"
+        );
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), false, Millis(11_000));
-        assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::Never, "once is enough");
+        assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::Never, "once is enough");
     }
 }
