@@ -3,9 +3,12 @@
 //! It has its own worker threads, timers, sockets and blocking pool, and lasts as long as its owner.
 //! [`isolated`](crate::isolated) does the same for the duration of one future.
 
-use std::{io, thread, time::Duration};
+use std::{io, panic::AssertUnwindSafe, sync::Arc, thread, time::Duration};
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    sync::Notify,
+};
 use tokio_util::context::TokioContext;
 
 /// How long a drop waits for a task that is computing.
@@ -26,8 +29,19 @@ impl Threads {
     /// # Errors
     /// The operating system refuses threads or file descriptors.
     pub fn start(name: &str, n_threads: usize) -> io::Result<Self> {
-        let runtime = build(name, n_threads)?;
-        Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
+        build(name, n_threads).map(Self::of)
+    }
+
+    /// As [`Self::start`]. Whenever a thread finds no task to run, it notifies one waiter of `idle`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_reporting_idle(name: &str, n_threads: usize, idle: Arc<Notify>) -> io::Result<Self> {
+        build_with(Builder::new_multi_thread().on_thread_park(move || idle.notify_one()), name, n_threads).map(Self::of)
+    }
+
+    fn of(runtime: Runtime) -> Self {
+        Self { handle: runtime.handle().clone(), runtime: Some(runtime) }
     }
 
     /// Spawns tasks on these threads. A task that is spawned after the drop is cancelled at once.
@@ -58,7 +72,11 @@ impl Drop for Threads {
 }
 
 pub(crate) fn build(name: &str, n_threads: usize) -> io::Result<Runtime> {
-    let build = || Builder::new_multi_thread().worker_threads(n_threads).thread_name(name).enable_all().build();
+    build_with(&mut Builder::new_multi_thread(), name, n_threads)
+}
+
+fn build_with(builder: &mut Builder, name: &str, n_threads: usize) -> io::Result<Runtime> {
+    let build = AssertUnwindSafe(|| builder.worker_threads(n_threads).thread_name(name).enable_all().build());
     // Tokio panics if it gets no thread.
     std::panic::catch_unwind(build).unwrap_or_else(|_| Err(io::ErrorKind::WouldBlock.into()))
 }
@@ -66,6 +84,18 @@ pub(crate) fn build(name: &str, n_threads: usize) -> io::Result<Runtime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_task_that_waits_for_an_idle_thread_is_woken_by_its_own() {
+        let idle = Arc::new(Notify::new());
+        let threads = Threads::start_reporting_idle("idles", 2, Arc::clone(&idle)).unwrap();
+        let waits = threads.handle().spawn(async move {
+            for _ in 0..100 {
+                idle.notified().await;
+            }
+        });
+        waits.await.unwrap();
+    }
 
     #[tokio::test]
     async fn a_hosted_future_spawns_on_the_threads_until_they_are_dropped() {

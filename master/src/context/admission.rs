@@ -4,6 +4,9 @@
 //! refused before it has any effect. This also bounds the proposals and linearizable reads that clients can put ahead
 //! of the leader's own.
 //!
+//! A few ordinary commands always run. Further ones begin only when a thread of their lane is idle. Otherwise commands
+//! that compute would share the threads with 31 others, and none would be answered until nearly all were done.
+//!
 //! A request takes its slot on the master that answers it, never on the one that forwards it, so two masters cannot wait
 //! for each other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control
 //! window of a connection that admitted requests share.
@@ -11,8 +14,8 @@
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::sleep,
 };
 
 use super::lanes::is_urgent;
@@ -20,6 +23,8 @@ use crate::error::Error;
 
 /// The slots of each queue. They exceed the number of threads, because a command mostly waits for databases.
 const N_SLOTS: usize = 32;
+/// So many of them do not depend on an idle thread.
+const N_GUARANTEED_SLOTS: usize = 4;
 /// A script may start some hundred tasks at once.
 const MAX_WAITING_COMMANDS: usize = 224;
 /// The ordinary requests that run or wait must be fewer than the 384 connections that the port accepts from one address.
@@ -35,6 +40,8 @@ tokio::task_local! {
 pub(crate) struct Admission {
     ordinary: Queues,
     urgent: Queues,
+    /// Notified whenever a thread of the ordinary lane has nothing to do.
+    ordinary_idle: Arc<Notify>,
 }
 
 /// The permission to work on one request. Dropping it admits the next request.
@@ -49,14 +56,22 @@ struct Queues {
 }
 
 struct Queue {
-    slots: Arc<Semaphore>,
+    guaranteed: Arc<Semaphore>,
+    spare: Arc<Semaphore>,
     waiting: Semaphore,
 }
 
+/// When a request may use a spare slot that is free.
+#[derive(Clone, Copy)]
+enum Spare<'a> {
+    AtOnce,
+    WhenIdle(&'a Notify),
+}
+
 impl Admission {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(ordinary_idle: Arc<Notify>) -> Self {
         let queues = || Queues { commands: Queue::new(MAX_WAITING_COMMANDS), reads: Queue::new(MAX_WAITING_READS) };
-        Self { ordinary: queues(), urgent: queues() }
+        Self { ordinary: queues(), urgent: queues(), ordinary_idle }
     }
 
     /// Waits for a slot for the gRPC `method`, which may change something or wait for other servers.
@@ -64,12 +79,18 @@ impl Admission {
     /// # Errors
     /// [`Error::Overloaded`]: the queue is full, or no slot became free in time.
     pub(crate) async fn command(&self, method: &str) -> Result<Slot, Error> {
-        self.queues(method).commands.enter().await
+        let spare = if is_urgent(method) { Spare::AtOnce } else { Spare::WhenIdle(&self.ordinary_idle) };
+        self.queues(method).commands.enter(spare).await
+    }
+
+    /// As [`Self::command`], for a write to the key-value space. It only waits for Raft, which needs large batches.
+    pub(crate) async fn write(&self) -> Result<Slot, Error> {
+        self.ordinary.commands.enter(Spare::AtOnce).await
     }
 
     /// As [`Self::command`], for a `method` that is answered from the masters' memory.
     pub(crate) async fn read(&self, method: &str) -> Result<Slot, Error> {
-        self.queues(method).reads.enter().await
+        self.queues(method).reads.enter(Spare::AtOnce).await
     }
 
     fn queues(&self, method: &str) -> &Queues {
@@ -92,19 +113,33 @@ pub(crate) fn release_slot() {
 
 impl Queue {
     fn new(max_waiting: usize) -> Self {
-        Self { slots: Arc::new(Semaphore::new(N_SLOTS)), waiting: Semaphore::new(max_waiting) }
+        Self {
+            guaranteed: Arc::new(Semaphore::new(N_GUARANTEED_SLOTS)),
+            spare: Arc::new(Semaphore::new(N_SLOTS - N_GUARANTEED_SLOTS)),
+            waiting: Semaphore::new(max_waiting),
+        }
     }
 
-    async fn enter(&self) -> Result<Slot, Error> {
+    async fn enter(&self, spare: Spare<'_>) -> Result<Slot, Error> {
         // The semaphore hands a released permit to its first waiter, so this overtakes nobody.
-        if let Ok(permit) = Arc::clone(&self.slots).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.guaranteed).try_acquire_owned() {
             return Ok(Slot { _permit: permit });
         }
         let _waiting = self.waiting.try_acquire().map_err(|_| Error::Overloaded)?;
-        match timeout(WAIT_LIMIT, Arc::clone(&self.slots).acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(Slot { _permit: permit }),
-            Ok(Err(_)) | Err(_) => Err(Error::Overloaded),
-        }
+        let spare_permit = async {
+            let permit = Arc::clone(&self.spare).acquire_owned().await;
+            if let Spare::WhenIdle(idle) = spare {
+                idle.notified().await;
+            }
+            permit
+        };
+        let permit = tokio::select! {
+            biased;
+            permit = Arc::clone(&self.guaranteed).acquire_owned() => permit,
+            permit = spare_permit => permit,
+            () = sleep(WAIT_LIMIT) => return Err(Error::Overloaded),
+        };
+        permit.map(|permit| Slot { _permit: permit }).map_err(|_closed| Error::Overloaded)
     }
 }
 
@@ -119,14 +154,32 @@ mod tests {
     async fn take_all_slots(admission: &Admission) -> Vec<Slot> {
         let mut slots = Vec::new();
         for _ in 0..N_SLOTS {
+            admission.ordinary_idle.notify_one();
             slots.push(admission.command("CheckTask").await.unwrap());
         }
         slots
     }
 
     #[tokio::test]
+    async fn only_a_few_commands_begin_while_no_thread_is_idle() {
+        let admission = Admission::new(Arc::default());
+        let ask = || Box::pin(admission.command("CheckTask"));
+        let mut slots: Vec<_> = (0..N_GUARANTEED_SLOTS).map(|_| ask().now_or_never().unwrap().unwrap()).collect();
+        let mut waiting = [ask(), ask(), ask()];
+        assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+        assert!(admission.write().await.is_ok());
+
+        admission.ordinary_idle.notify_one();
+        let _on_spare_slot = waiting[0].as_mut().await.unwrap();
+        assert!(waiting[1].as_mut().now_or_never().is_none());
+        slots.pop();
+        let _on_guaranteed_slot = waiting[1].as_mut().await.unwrap();
+        assert!(waiting[2].as_mut().now_or_never().is_none());
+    }
+
+    #[tokio::test]
     async fn excess_commands_wait_in_order_or_are_refused_and_hinder_no_other_queue() {
-        let admission = Admission::new();
+        let admission = Admission::new(Arc::default());
         let mut slots = take_all_slots(&admission).await;
         // Otherwise Tokio's budget for one poll would keep most of them out of the semaphore's queue.
         let ask = || Box::pin(unconstrained(admission.command("StartTask")));
@@ -136,21 +189,21 @@ mod tests {
         assert!(admission.read("QueryStatus").await.is_ok());
         assert!(admission.command("TransferLeader").await.is_ok());
 
-        slots.pop();
+        slots.remove(0);
         assert!(waiting[1].as_mut().now_or_never().is_none());
         assert!(waiting[0].as_mut().await.is_ok());
     }
 
     #[tokio::test]
     async fn a_request_that_only_waits_has_no_slot() {
-        let admission = Admission::new();
+        let admission = Admission::new(Arc::default());
         let mut slots = take_all_slots(&admission).await;
-        let n_free = || admission.ordinary.commands.slots.available_permits();
+        let n_free = || admission.ordinary.commands.guaranteed.available_permits();
         let work = async {
             assert_eq!(n_free(), 0);
             release_slot();
             assert_eq!(n_free(), 1);
         };
-        slots.pop().unwrap().hold(work).await;
+        slots.remove(0).hold(work).await;
     }
 }

@@ -4,7 +4,7 @@
 //! workers' sessions, the leader's duties and the probes, and hands every other request to a lane before it is
 //! authenticated or decoded. Raft has yet another runtime.
 
-use std::{io, num::NonZero, thread};
+use std::{io, num::NonZero, sync::Arc, thread};
 
 use axum::{
     Router,
@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dm_runtime::threads::Threads;
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The methods of `pb.Master` with which an operator inspects and relieves an overloaded cluster, and those on which
@@ -49,6 +49,8 @@ pub struct Lanes {
     ordinary: Handle,
     urgent: Handle,
     metrics: Handle,
+    /// Notified whenever a thread of the ordinary lane has nothing to do.
+    pub(super) ordinary_idle: Arc<Notify>,
 }
 
 impl Lanes {
@@ -57,10 +59,14 @@ impl Lanes {
         // One core is left to Raft, because a container that exceeds its CPU quota is stopped as a whole. With two
         // threads, one long computation does not hold up all other requests.
         let n_ordinary = (thread::available_parallelism().map_or(1, NonZero::get) - 1).clamp(2, 8);
-        let threads =
-            [Threads::start("requests", n_ordinary)?, Threads::start("urgent", 2)?, Threads::start("metrics", 1)?];
+        let ordinary_idle = Arc::new(Notify::new());
+        let threads = [
+            Threads::start_reporting_idle("requests", n_ordinary, Arc::clone(&ordinary_idle))?,
+            Threads::start("urgent", 2)?,
+            Threads::start("metrics", 1)?,
+        ];
         let [ordinary, urgent, metrics] = threads.each_ref().map(|threads| threads.handle().clone());
-        Ok((Self { ordinary, urgent, metrics }, threads))
+        Ok((Self { ordinary, urgent, metrics, ordinary_idle }, threads))
     }
 
     /// The runtime on which the requests of `lane` run, with all tasks that they spawn.

@@ -126,7 +126,7 @@ impl ApiService {
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let context = &self.context;
-        let _slot = context.admission.command(Rpc::MetaPut.name).await?;
+        let _slot = context.admission.write().await?;
         if context.access.policy(&context.cluster.local()).is_open() {
             return write.await;
         }
