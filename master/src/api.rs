@@ -21,9 +21,9 @@ pub(crate) mod task;
 pub(crate) mod validation;
 mod wait;
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
-use dm_state::State;
+use dm_state::{ClientId, ClientSeq, State};
 
 use crate::leader_state::LeaderState;
 
@@ -81,4 +81,14 @@ impl StateView {
             Self::Stale { leading, .. } => leading.as_ref(),
         }
     }
+}
+
+/// The name under which the state remembers a request, if the client has given it an ID.
+fn client_seq(request_id: &str) -> Option<ClientSeq> {
+    (!request_id.is_empty()).then(|| ClientSeq { client: ClientId(request_id.to_owned()), seq: 1 })
+}
+
+/// As [`client_seq`], for one `part` of a request that proposes a command for each of several sources.
+fn client_seq_of_part(request_id: &str, part: impl Display) -> Option<ClientSeq> {
+    if request_id.is_empty() { None } else { client_seq(&format!("{request_id}/{part}")) }
 }

@@ -127,11 +127,33 @@ answers!(
     ValidationReportResponse
 );
 
-/// The leader fences each source by itself, so the end of its leadership may show in the element of one source.
-impl Answer for pb::OperateTaskResponse {
-    fn refusal(&self) -> Option<&str> {
-        if self.result { self.sources.iter().find_map(Answer::refusal) } else { Some(self.msg.as_str()) }
-    }
+/// The leader handles each source by itself, so the end of its leadership may show in the element of any source.
+macro_rules! answers_per_source {
+    ($($response:ident),*) => {$(
+        impl Answer for pb::$response {
+            fn refusal(&self) -> Option<&str> {
+                if self.result { refusal_among(&self.sources) } else { Some(self.msg.as_str()) }
+            }
+        }
+    )*};
+}
+
+answers_per_source!(
+    HandleErrorResponse,
+    OperateRelayResponse,
+    OperateSourceResponse,
+    OperateTableResponse,
+    OperateTaskResponse,
+    OperateWorkerRelayResponse,
+    StopValidationResponse,
+    UpdateValidationResponse
+);
+
+/// The first refusal that is due to the leadership, or else the first of any kind.
+fn refusal_among(sources: &[pb::CommonWorkerResponse]) -> Option<&str> {
+    let refusals = || sources.iter().filter_map(Answer::refusal);
+    let is_interruption = |text: &&str| LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(text).err_code);
+    refusals().find(is_interruption).or_else(|| refusals().next())
 }
 
 #[cfg(test)]
@@ -160,6 +182,20 @@ mod tests {
             let found = (retries.unaccepted(&attempt).is_some(), retries.interrupted(&attempt).is_some());
             assert_eq!(found, expected, "{attempt:?}");
         }
+    }
+
+    #[test]
+    fn an_interruption_is_found_behind_the_refusal_of_another_source() {
+        let element = |code| {
+            let msg = refused(code).unwrap().into_inner().msg;
+            pb::CommonWorkerResponse { msg, ..Default::default() }
+        };
+        let is_repeated = |sources| {
+            let response = pb::HandleErrorResponse { result: true, msg: String::new(), sources };
+            Retries::new(PATIENCE).interrupted(&Ok(Response::new(response))).is_some()
+        };
+        assert!(!is_repeated(vec![element(46014)]));
+        assert!(is_repeated(vec![element(46014), element(60116)]));
     }
 
     #[test]

@@ -7,10 +7,11 @@ use dm_model::{
 };
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
-use super::{CommandOutput, ask};
+use super::{CommandOutput, ask_idempotent};
 use crate::{
     app::Globals,
     args::{BinlogArgs, BinlogSubcommand, HandleError},
+    client::retry,
     files,
     refusal::refusal,
     view::{binlog, outcome},
@@ -40,8 +41,9 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         sources: globals.sources.clone(),
         binlog_pos: args.binlog_pos,
         sqls,
+        request_id: retry::request_id(),
     };
-    let response = ask(globals, request, async |master, request| master.handle_error(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| master.handle_error(request).await).await?;
     let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)?;
     Ok(json.or_view(globals, || match op {

@@ -5,8 +5,8 @@ pub(super) mod relay;
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSourceRequest, OperateSourceResponse, SourceOp};
 
-use super::{CommandOutput, ask};
-use crate::{app::Globals, args::OperateSource, files, view::outcome};
+use super::{CommandOutput, ask_idempotent};
+use crate::{app::Globals, args::OperateSource, client::retry, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<CommandOutput> {
     if args.print_sample_config {
@@ -15,7 +15,11 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
     let Some(operation) = args.operation else {
         bail!("operate-source needs an operation: create, update, stop or show");
     };
-    let mut request = OperateSourceRequest { worker_name: args.worker, ..OperateSourceRequest::default() };
+    let mut request = OperateSourceRequest {
+        worker_name: args.worker,
+        request_id: retry::request_id(),
+        ..OperateSourceRequest::default()
+    };
     match operation.as_str() {
         "create" => {
             if args.arguments.is_empty() {
@@ -61,7 +65,8 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         }
         other => bail!("invalid operate '{other}' on worker"),
     }
-    let response = ask(globals, request, async |master, request| master.operate_source(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_source(request).await).await?;
     let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
     Ok(json.or_view(globals, || view(&operation, &response)))
 }

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use dm_proto::pb::{OperateTableRequest, TableOp};
 
-use super::{CommandOutput, ask};
-use crate::{app::Globals, args::TableSubcommand, files, view::outcome};
+use super::{CommandOutput, ask_idempotent};
+use crate::{app::Globals, args::TableSubcommand, client::retry, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<CommandOutput> {
     let (op, args) = match command {
@@ -18,8 +18,10 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         sources: globals.sources.clone(),
         table: args.table,
         dry_run: args.dry_run,
+        request_id: retry::request_id(),
     };
-    let response = ask(globals, request, async |master, request| master.operate_table(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_table(request).await).await?;
     let done =
         if args.dry_run { outcome::DRY_RUN } else { "Table command accepted. Follow it with: dmctl query-status" };
     let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;

@@ -49,7 +49,8 @@ async fn start(globals: &Globals, args: StartValidationArgs) -> Result<CommandOu
 
 async fn stop(globals: &Globals, args: TaskChoice) -> Result<CommandOutput> {
     let request = pb::StopValidationRequest { task_name: chosen_task(args)?, sources: globals.sources.clone() };
-    let response = ask(globals, request, async |master, request| master.stop_validation(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.stop_validation(request).await).await?;
     let json = CommandOutput::json(&response, "pb.StopValidationResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, "Validation stopped.")))
 }
@@ -69,7 +70,8 @@ async fn update(globals: &Globals, args: UpdateValidationArgs) -> Result<Command
         binlog_gtid: args.cutover_binlog_gtid.unwrap_or_default(),
         budget: args.budget.unwrap_or_default(),
     };
-    let response = ask(globals, request, async |master, request| master.update_validation(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.update_validation(request).await).await?;
     let json = CommandOutput::json(&response, "pb.UpdateValidationResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, "Validation updated.")))
 }

@@ -8,14 +8,14 @@ use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
 use dm_mysql::{Connector, Purpose, probe};
 use dm_proto::pb::{self, ErrorOp};
 use dm_state::{
-    Command, Reply, State,
+    ClientSeq, Command, Reply, State,
     command::{PutOperator, RemoveOperators, Selection, SetDesiredStage, UnlockShards},
     record::{DesiredStage, Operator, OperatorAction, OperatorAt},
 };
 use serde::Serialize;
 use tracing::info;
 
-use super::{ApiError, PerSource, task::select, wait};
+use super::{ApiError, PerSource, client_seq_of_part, task::select, wait};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
 
 /// How long a command waits for the source to confirm its position.
@@ -30,8 +30,11 @@ pub(crate) async fn handle(
     let position = position(&request.binlog_pos)?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let mut sources = Vec::new();
     let selected = select(&state, &task, &request.sources)?;
+    if request.op() != ErrorOp::List {
+        wait::until_reported(leading, &state, &selected).await;
+    }
+    let mut sources = Vec::new();
     for id in &selected {
         let result = one(context, leading, &state, id, &selected, &request, position.as_ref()).await;
         sources.push(wait::element(&state, id, result));
@@ -57,6 +60,16 @@ async fn one(
     request: &pb::HandleErrorRequest,
     position: Option<&BinlogPosition>,
 ) -> Result<String, ApiError> {
+    let client = client_seq_of_part(&request.request_id, &id.source);
+    let of_shard = client_seq_of_part(&request.request_id, format!("{}/shard", id.source));
+    let is_done = |client: &Option<ClientSeq>| client.as_ref().is_some_and(|client| state.has_carried_out(client));
+    // After an earlier attempt, the subtask may stand at a later statement, for which the command was not meant.
+    if is_done(&client) {
+        return resume(leading, id, position).await;
+    }
+    if is_done(&of_shard) {
+        return Ok("the waiting shard was released".to_owned());
+    }
     if request.op() != ErrorOp::List {
         check_unit(leading, id)?;
     }
@@ -64,7 +77,7 @@ async fn one(
         ErrorOp::Skip => OperatorAction::Skip,
         ErrorOp::Replace => OperatorAction::Replace(statements(request)?),
         ErrorOp::Inject => OperatorAction::Inject(statements(request)?),
-        ErrorOp::Revert => return revert(leading, state, id, position).await,
+        ErrorOp::Revert => return revert(leading, state, id, position, client).await,
         ErrorOp::List => return Ok(list(state, id, position)),
         ErrorOp::InvalidErrorOp => {
             let expected = "skip, replace, revert, inject, list";
@@ -72,8 +85,11 @@ async fn one(
         }
     };
     // A command without a position that is meant for the error of one source must not release a shard of another.
-    let is_for_error = position.is_none() && selected.iter().any(|id| current_error(leading, state, id).is_ok());
-    if !is_for_error && let Some(done) = release_shard(leading, state, id, position, &action).await? {
+    let had_error = |id: &SubtaskId| {
+        current_error(leading, state, id).is_ok() || is_done(&client_seq_of_part(&request.request_id, &id.source))
+    };
+    let is_for_error = position.is_none() && selected.iter().any(had_error);
+    if !is_for_error && let Some(done) = release_shard(leading, state, id, position, &action, of_shard).await? {
         return Ok(done);
     }
     let at = match position {
@@ -85,7 +101,7 @@ async fn one(
         check_event(context, state, id, &at).await?;
     }
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
-    leading.propose(Command::PutOperator(command)).await?;
+    leading.cluster.propose_once(leading.token, client, Command::PutOperator(command)).await?;
     resume(leading, id, position).await
 }
 
@@ -96,6 +112,7 @@ async fn release_shard(
     id: &SubtaskId,
     position: Option<&BinlogPosition>,
     action: &OperatorAction,
+    client: Option<ClientSeq>,
 ) -> Result<Option<String>, Error> {
     let statements: &[String] = match action {
         OperatorAction::Skip => &[],
@@ -109,7 +126,8 @@ async fn release_shard(
     // Only the plan's errors have their codes.
     locks.plan_unlock(&target, &unlock)?;
     info!(task = %id.task, source = %id.source, %target, "a binlog command releases a waiting shard");
-    match leading.propose(Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock })).await?.reply {
+    let command = Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock });
+    match leading.cluster.propose_once(leading.token, client, command).await?.reply {
         Reply::Unlocked(done) => Ok(Some(done.join(" "))),
         reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
     }
@@ -199,13 +217,14 @@ async fn revert(
     state: &State,
     id: &SubtaskId,
     position: Option<&BinlogPosition>,
+    client: Option<ClientSeq>,
 ) -> Result<String, ApiError> {
     let selection = match position {
         Some(position) => Selection::From(position.clone()),
         None => Selection::From(current_error(leading, state, id)?),
     };
     let command = RemoveOperators { subtask: id.clone(), selection };
-    leading.propose(Command::RemoveOperators(command)).await?;
+    leading.cluster.propose_once(leading.token, client, Command::RemoveOperators(command)).await?;
     resume(leading, id, position).await
 }
 

@@ -23,7 +23,7 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{ApiError, StateView, password, task::update_task::not_running, wait};
+use super::{ApiError, StateView, client_seq_of_part, password, task::update_task::not_running, wait};
 use crate::{
     context::{Context, admission},
     error::Error,
@@ -95,22 +95,27 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         }
     };
     let (mut verified, mut notes) = (Vec::new(), Vec::new());
-    for text in &request.config {
+    for (idx, text) in request.config.iter().enumerate() {
         let (source, warnings) = SourceConfig::parse(text)?;
         for warning in warnings {
             warn!(source = %source.source_id, %warning, "source file");
         }
-        if state.source(&source.source_id).is_some() {
-            return Err(Rejection::SourceExists { source_id: source.source_id }.into());
-        }
+        let client = client_seq_of_part(&request.request_id, idx);
+        let was_created = client.as_ref().is_some_and(|client| state.has_carried_out(client));
+        let client = match (state.source(&source.source_id).is_some(), was_created) {
+            (true, false) => return Err(Rejection::SourceExists { source_id: source.source_id }.into()),
+            // An earlier attempt has taken the source back, so the answer that the state remembers is no longer true.
+            (false, true) => None,
+            (true, true) | (false, false) => client,
+        };
         let (facts, missing) = verify(context, leading, &source).await?;
         notes.push((!missing.is_empty()).then(|| lacking(&missing)));
-        verified.push((source.source_id.clone(), fill(text, &source, &facts)));
+        verified.push((source.source_id.clone(), fill(text, &source, &facts), client));
     }
     let mut created: Vec<SourceId> = Vec::new();
-    for (id, text) in verified {
+    for (id, text, client) in verified {
         let put = PutSource { source: id.clone(), config: ConfigText::new(text), expect: Expect::Absent };
-        match leading.propose(Command::PutSource(put)).await {
+        match leading.cluster.propose_once(leading.token, client, Command::PutSource(put)).await {
             Ok(_) => created.push(id),
             Err(error) => {
                 take_back(leading, created).await;
@@ -231,9 +236,9 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
         ids.push(SourceConfig::parse(text)?.0.source_id);
     }
     let mut elements = Vec::new();
-    for id in ids {
-        let before = element(&state, &id, "");
-        leading.propose(Command::DeleteSource(DeleteSource { source: id })).await?;
+    for (idx, id) in ids.into_iter().enumerate() {
+        let (before, client) = (element(&state, &id, ""), client_seq_of_part(&request.request_id, idx));
+        leading.cluster.propose_once(leading.token, client, Command::DeleteSource(DeleteSource { source: id })).await?;
         elements.push(before);
     }
     Ok(elements)

@@ -17,10 +17,11 @@ use dm_state::{
 use super::{
     ApiError, PerSource,
     binlog::check_unit,
+    client_seq_of_part,
     task::{
         select,
         shared_tables::{SharedTables, target_of},
-        table_commands::{is_pending, store},
+        table_commands::{is_pending, resume_after_error, store_once},
     },
     wait,
 };
@@ -58,7 +59,11 @@ pub(crate) async fn operate(
     let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let ids = select(&state, &task, &request.sources)?;
+    // The worker may have carried out what an earlier attempt has stored, so those sources would fail the checks now.
+    let (stored, ids): (Vec<_>, Vec<_>) = select(&state, &task, &request.sources)?.into_iter().partition(|id| {
+        client_seq_of_part(&request.request_id, &id.source).is_some_and(|client| state.has_carried_out(&client))
+    });
+    wait::until_reported(leading, &state, &ids).await;
     let (mut found, mut effects) = (Vec::new(), Vec::new());
     for id in &ids {
         if let Some(table) = Box::pin(find(context, &state, id, &request.table, action)).await? {
@@ -74,7 +79,8 @@ pub(crate) async fn operate(
             found.push((id, command));
         }
     }
-    if found.is_empty() || found.len() < request.sources.len() {
+    let n_found = stored.len() + found.len();
+    if n_found == 0 || n_found < request.sources.len() {
         let why = match action {
             TableAction::Resume => "it is not suspended",
             TableAction::Suspend | TableAction::Copy | TableAction::Add => "the task replicates no such table",
@@ -82,15 +88,19 @@ pub(crate) async fn operate(
         return Err(refusal(&request.table, format!("{why}; give its name in the source as schema.table")).into());
     }
     if !request.dry_run {
-        store(leading, &found).await?;
+        for id in &stored {
+            resume_after_error(leading, id).await?;
+        }
+        store_once(leading, &found, &request.request_id).await?;
     }
     let state = leading.cluster.local();
     let elements = found.iter().zip(effects).map(|((id, command), effect)| {
         let note = if is_pending(&state, id) { "; the command waits for the worker, see `query-status`" } else { "" };
         wait::element(&state, id, Ok(format!("{} {effect}{note}", command.table)))
     });
+    let of_stored = stored.iter().map(|id| wait::element(&state, id, Ok(format!("{} {effect}", request.table))));
     let note = if request.dry_run { "nothing was changed yet" } else { "" };
-    Ok(PerSource { note: note.to_owned(), sources: elements.collect() })
+    Ok(PerSource { note: note.to_owned(), sources: of_stored.chain(elements).collect() })
 }
 
 /// The table that `text` names on this source, if the action is possible for it.

@@ -20,14 +20,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, TaskOp};
 use dm_state::{
-    ClientId, ClientSeq, Command, State,
+    ClientSeq, Command, State,
     command::{DeleteSubtasks, SetDesiredStage},
     record::{DesiredStage, Subtask},
 };
 use tracing::warn;
 
 use super::{
-    ApiError, PerSource, SourceOutcome,
+    ApiError, PerSource, SourceOutcome, client_seq,
     wait::{self, Goal, WaitOutcome},
 };
 use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::LeaderState};
@@ -68,11 +68,6 @@ pub(crate) async fn operate(
             Ok(PerSource::new(stop(context, leading, &ids, Unfenced::of(&request), client).await?))
         }
     }
-}
-
-/// The name under which the state remembers a request, if the client has given it an ID.
-fn client_seq(request_id: &str) -> Option<ClientSeq> {
-    (!request_id.is_empty()).then(|| ClientSeq { client: ClientId(request_id.to_owned()), seq: 1 })
 }
 
 /// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.

@@ -101,6 +101,16 @@ pub(super) async fn until_running(
     Ok(elements(&leading.cluster.local(), outcomes))
 }
 
+/// Waits until this leader has a report of each subtask that has an owner, for [`PLACEMENT_TIMEOUT`] at most. A request
+/// that a change of the leader has interrupted is repeated before the workers have found the new one.
+pub(super) async fn until_reported(leading: &LeaderState, state: &State, ids: &[SubtaskId]) {
+    let has_owner = |id: &&SubtaskId| state.subtask(id).is_some_and(|subtask| subtask.owner.is_some());
+    let is_missing = || ids.iter().filter(has_owner).any(|id| leading.statuses.inspect(id, |_| ()).is_none());
+    let mut heartbeats = leading.statuses.version();
+    let reported = async { while is_missing() && heartbeats.changed().await.is_ok() {} };
+    let _late = timeout_at(Instant::now() + PLACEMENT_TIMEOUT, reported).await;
+}
+
 /// Waits until each source has a worker, for [`PLACEMENT_TIMEOUT`] at most. Returns at once if no worker is online.
 pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
     let until = Instant::now() + PLACEMENT_TIMEOUT;

@@ -475,5 +475,16 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
         let answer = master.operate_task(stop(id)).await?.into_inner();
         ensure!(answer.result == expected, "{id}: {answer:?}");
     }
+
+    let config = vec![bench.source_text("extra")];
+    for op in [pb::SourceOp::StartSource, pb::SourceOp::StopSource] {
+        for (id, expected) in [("first", true), ("first", true), ("another", false)] {
+            let request_id = format!("{id} {op:?}");
+            let request =
+                pb::OperateSourceRequest { op: op.into(), config: config.clone(), request_id, ..Default::default() };
+            let answer = master.operate_source(request).await?.into_inner();
+            ensure!(answer.result == expected, "{id} {op:?}: {answer:?}");
+        }
+    }
     Ok(())
 }

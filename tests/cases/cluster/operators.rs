@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait};
+use dm_proto::pb::{ErrorOp, HandleErrorRequest, master_client::MasterClient};
+use dm_tests::{ServerKind, cluster::Options, probe, wait};
 use serde_json::Value;
 
 use super::fixture::{Bench, SOON, rows};
@@ -93,6 +94,33 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     let msg = answer["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(msg.contains("no error"), "{answer:#}");
     dmctl.ok(&["stop-task", "guarded"]).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_skip_does_not_skip_the_next_statement() -> Result<()> {
+    let bench = &start().await?;
+    start_guarded(bench, "twice").await?;
+    bench.at_source(&["TRUNCATE TABLE twice.t", "DROP TABLE twice.t"]).await?;
+    let first = start_of(&bench.wait_error("twice").await?)?;
+    let mut master = MasterClient::new(probe::channel(&bench.cluster.master_addr("master1")?)?);
+    let skip = HandleErrorRequest {
+        op: ErrorOp::Skip.into(),
+        task: "twice".into(),
+        request_id: "one".into(),
+        ..Default::default()
+    };
+    master.handle_error(skip.clone()).await?;
+    let second = wait::until("the error of the second statement", SOON, || async {
+        Ok(Some(start_of(&bench.wait_error("twice").await?)?).filter(|at| *at != first))
+    })
+    .await?;
+
+    let repeated = master.handle_error(skip).await?.into_inner();
+    ensure!(repeated.result && repeated.sources[0].result, "{repeated:?}");
+    let pending = listed(&bench.dmctl().ok(&["binlog", "list", "twice", "-b", &second]).await?)?;
+    ensure!(pending.is_empty(), "{pending:?}");
+    ensure!(start_of(&bench.wait_error("twice").await?)? == second);
     Ok(())
 }
 

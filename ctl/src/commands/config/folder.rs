@@ -17,7 +17,8 @@ use dm_proto::{
 
 use crate::{
     app::Globals,
-    commands::{CommandOutput, ask, ask_idempotent, task::start_task},
+    client::retry,
+    commands::{CommandOutput, ask_idempotent, task::start_task},
     files, out,
 };
 
@@ -51,9 +52,14 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
     let sources = read_all(&root.join(SOURCES), files::read_source)?;
     let tasks = read_all(&root.join(TASKS), files::read_task)?;
     for (path, text) in sources {
-        let request =
-            OperateSourceRequest { op: SourceOp::StartSource.into(), config: vec![text], ..Default::default() };
-        let response = ask(globals, request, async |master, request| master.operate_source(request).await).await?;
+        let request = OperateSourceRequest {
+            op: SourceOp::StartSource.into(),
+            config: vec![text],
+            request_id: retry::request_id(),
+            ..Default::default()
+        };
+        let response =
+            ask_idempotent(globals, request, async |master, request| master.operate_source(request).await).await?;
         if !response.result && error_text::code(&response.msg) != Some(SOURCE_EXISTS) {
             bail!("fail to create sources: {path}: {}", response.msg);
         }

@@ -5,13 +5,14 @@ use dm_proto::pb::{OperateRelayRequest, OperateWorkerRelayRequest, PurgeWorkerRe
 
 use crate::{
     app::Globals,
-    commands::{CommandOutput, ask},
+    commands::{CommandOutput, ask, ask_idempotent},
     view::outcome,
 };
 
 pub(crate) async fn switch(globals: &Globals, op: RelayOpV2, worker: Vec<String>) -> Result<CommandOutput> {
     let request = OperateRelayRequest { op: op.into(), source: only_source(globals)?, worker, ..Default::default() };
-    let response = ask(globals, request, async |master, request| master.operate_relay(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_relay(request).await).await?;
     let done =
         if op == RelayOpV2::StartRelayV2 { "Relay log enabled." } else { "Relay log disabled. Its files are kept." };
     let json = CommandOutput::json(&response, "pb.OperateRelayResponse", response.result)?;
@@ -22,7 +23,8 @@ pub(crate) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOut
     ensure!(!globals.sources.is_empty(), "must specify at least one source (`-s` / `--source`)");
     let request = OperateWorkerRelayRequest { op: op.into(), sources: globals.sources.clone() };
     let response =
-        ask(globals, request, async |master, request| master.operate_worker_relay_task(request).await).await?;
+        ask_idempotent(globals, request, async |master, request| master.operate_worker_relay_task(request).await)
+            .await?;
     let done = if op == RelayOp::PauseRelay { "Relay log paused." } else { "Relay log resumed." };
     let json = CommandOutput::json(&response, "pb.OperateWorkerRelayResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))

@@ -457,6 +457,7 @@ fn binlog(action: &Action, op: pb::ErrorOp) -> Request {
         sources: list(action, "source"),
         binlog_pos: action.get("binlog-pos").into(),
         sqls: list(action, "statements"),
+        request_id: String::new(),
     })
 }
 
@@ -466,7 +467,7 @@ fn table(action: &Action, op: pb::TableOp) -> Request {
         task: action.get("task").into(),
         sources: list(action, "source"),
         table: action.get("table").into(),
-        dry_run: false,
+        ..Default::default()
     })
 }
 
