@@ -405,3 +405,29 @@ async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> R
     others.disconnect().await?;
     pair.settle_same(&run, &["app"]).await
 }
+
+/// A commit in another database waits for a semi-synchronous replica. So each view is opened only after DM has given up
+/// looking for a moment without commits, which takes longer than a round may at first.
+#[tokio::test]
+async fn rounds_advance_if_each_view_opens_slowly() -> Result<()> {
+    let mut pair =
+        servers(ServerKind::MySql, ServerKind::MariaDb, false, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await?;
+    pair.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (v INT) ENGINE = MyISAM"]).await?;
+    pair.instance = format!("mydumper: {{{SHORT}}}, block-allow-list: only");
+    pair.sections = "throttle: {copy-rows-per-second: 10}\nblock-allow-list: {only: {do-dbs: [app]}}".to_owned();
+    let run = pair.spawn().await?;
+    next_round(&pair, &run).await?;
+    let semi_sync = [
+        "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
+        "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON",
+    ];
+    pair.source.execute_as_root(&semi_sync).await?;
+    let (before, mut writer) = (pair.source_end().await?.position, pair.source.session().await?);
+    let written = tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
+    wait::until("the commit", LIMIT, || async { Ok((pair.source_end().await?.position != before).then_some(())) })
+        .await?;
+    next_round(&pair, &run).await?;
+    pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
+    written.await??;
+    run.drain().await
+}

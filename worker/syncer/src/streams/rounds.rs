@@ -4,6 +4,7 @@
 //! wait. A stream reads the covered ranges when it opens, and they grow only while it is closed at the round's view.
 //! Nothing here is stored: after a crash the stream simply opens with the ranges that are committed.
 
+mod patience;
 mod task;
 
 use std::{
@@ -43,7 +44,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info, warn};
 
-use self::task::{Advance, Permit, RoundTask};
+use self::{
+    patience::Patience,
+    task::{Advance, Permit, RoundTask},
+};
 use super::{BUG, Streams, idle_row, table_defs};
 
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
@@ -63,6 +67,8 @@ pub(super) struct Rounds {
     /// The earliest start of the next round.
     due_at: Instant,
     pauses: Pauses,
+    to_open: Patience,
+    to_reach: Patience,
     /// The error of the last round, and how many rounds in a row have failed.
     failure: Option<(Report, u32)>,
 }
@@ -101,6 +107,8 @@ impl Rounds {
             waits_for_indexes: false,
             due_at: Instant::now(),
             pauses: PAUSES,
+            to_open: Patience::new("open the read view", ownership.config.dump.max_view_age),
+            to_reach: Patience::new("replicate up to the read view", ownership.config.dump.max_view_age),
             failure: None,
         }
     }
@@ -261,6 +269,8 @@ pub(super) fn start_next(streams: &mut Streams) {
         kind: if rounds.is_first_copy { RoundKind::Later } else { RoundKind::TableCopy },
         tables: tables.clone(),
         stop: Stop { drain: drain.clone(), kill: streams.stop.kill.clone() },
+        to_open: rounds.to_open.clone(),
+        to_reach: rounds.to_reach.clone(),
         requests: requests_tx,
     };
     task.spawn(Box::pin(round.run()).in_current_span());

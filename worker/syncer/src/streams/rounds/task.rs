@@ -13,15 +13,15 @@ use dm_subtask::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, timeout},
+    time::Instant,
 };
 use tracing::info;
+
+use super::patience::Patience;
 
 /// The stream is near enough for a view once it reaches the end of the binlog this fast, or after so many attempts.
 const NEAR: Duration = Duration::from_secs(1);
 const MAX_CATCH_UPS: u32 = 5;
-/// Even with a very short `max-view-age`, opening a view and reaching it may each take this long.
-const MIN_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Asks for the round's stream to stop at `position`. The reply is dropped if it stops there without being closed.
 pub(super) struct Advance {
@@ -42,6 +42,8 @@ pub(super) struct RoundTask {
     pub(super) kind: RoundKind,
     pub(super) tables: BTreeSet<TableName>,
     pub(super) stop: Stop,
+    pub(super) to_open: Patience,
+    pub(super) to_reach: Patience,
     pub(super) requests: mpsc::Sender<Advance>,
 }
 
@@ -70,12 +72,11 @@ impl RoundTask {
             }
         }
         // The stream stands still meanwhile, so that it cannot pass the view.
-        let patience = self.ownership.config.dump.max_view_age.max(MIN_PATIENCE);
-        let Ok(view) = timeout(patience, round.open_view(Some(&self.tables))).await else { return Ok(None) };
+        let Some(view) = self.to_open.wait(round.open_view(Some(&self.tables))).await else { return Ok(None) };
         let view = view?;
         fail_point::pass("round-view");
-        let permit = timeout(patience, self.advance(view.position.clone(), true)).await;
-        Ok(permit.ok().flatten().map(|permit| (view, permit)))
+        let permit = self.to_reach.wait(self.advance(view.position.clone(), true)).await;
+        Ok(permit.flatten().map(|permit| (view, permit)))
     }
 
     async fn advance(&self, position: SnapshotPosition, is_view: bool) -> Option<Permit> {
