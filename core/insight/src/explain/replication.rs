@@ -29,6 +29,9 @@ const SLOW_ROW: Duration = Duration::from_millis(10);
 const DDL_ADVICE: &str = "Wait for it, or end the transaction that blocks it. SHOW PROCESSLIST in the target, or ADMIN \
                           SHOW DDL JOBS in TiDB, shows its progress.";
 
+const CHANGE_BUFFER_ADVICE: &str = " If these tables have secondary indexes and exceed the target's buffer pool, set \
+                                    `innodb_change_buffering` to `all` there.";
+
 /// The measurements of a subtask that replicates.
 #[derive(Debug, Clone)]
 pub struct Replication<'a> {
@@ -44,6 +47,8 @@ pub struct Replication<'a> {
     /// Why the source does not answer.
     pub source_error: Option<&'a str>,
     pub throttle: &'a [Gauge],
+    /// The target has a change buffer, and has switched it off.
+    pub lacks_change_buffering: bool,
     /// The most urgent group first.
     pub detached: Vec<DetachedGroup<'a>>,
 }
@@ -96,7 +101,13 @@ impl Replication<'_> {
                 );
                 Bottleneck::new(Cause::Ddl, summary).advise(DDL_ADVICE)
             }
-            Wait::Target => explain_target(self.profile),
+            Wait::Target => {
+                let mut found = explain_target(self.profile);
+                if found.cause == Cause::TargetStatements && self.lacks_change_buffering {
+                    found.advice += CHANGE_BUFFER_ADVICE;
+                }
+                found
+            }
             Wait::Decoder => {
                 let summary = format!("Binlog events wait for the worker to decode them {percent} % of the time.");
                 let advice = "Give the worker more CPU, or move the source to an idle worker with `transfer-source`. One \

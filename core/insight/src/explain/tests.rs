@@ -30,6 +30,7 @@ fn lagging(profile: &Profile) -> Replication<'_> {
         blocked_on: None,
         source_error: None,
         throttle: &[],
+        lacks_change_buffering: false,
         detached: vec![],
     }
 }
@@ -87,6 +88,17 @@ fn the_last_stage_with_a_queue_is_the_cause() {
     ] {
         assert_eq!(cause(&[(12, probe.clone(), Binlog::HasMore)]), expected, "{probe:?}");
     }
+}
+
+#[test]
+fn the_change_buffer_is_named_only_for_slow_statements_of_a_target_without_it() {
+    let is_named = |probe: Probe, lacks_change_buffering: bool| {
+        let profile = profile(&[(12, probe, Binlog::HasMore)], |now| now);
+        Replication { lacks_change_buffering, ..lagging(&profile) }.explain().advice.contains("innodb_change_buffering")
+    };
+    assert!(is_named(backlog(30, 5), true));
+    assert!(!is_named(backlog(30, 5), false));
+    assert!(!is_named(backlog(5, 30), true));
 }
 
 #[test]

@@ -54,6 +54,9 @@ pub struct ServerFacts {
     pub wants_primary_keys: Option<&'static str>,
     /// The global `sql_generate_invisible_primary_key`.
     pub generates_primary_keys: bool,
+    /// `innodb_change_buffering` is `none`, the default since MySQL 8.4, on a server that could use it. MariaDB has
+    /// removed the change buffer, and Aurora has none.
+    pub lacks_change_buffering: bool,
     /// The global `sql_mode`.
     pub sql_mode: String,
     pub lower_case_table_names: u8,
@@ -103,11 +106,14 @@ impl ServerFacts {
             // MariaDB derives its ID from a MAC address, and reports `unknown` on a host without one.
             .find(|uuid| !uuid.is_empty() && uuid != "unknown" && !is_tidb)
             .unwrap_or_else(|| format!("{hostname}:{port}"));
+        let flavor = if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) };
+        let provider = Provider::detect(variables);
+        let has_change_buffer = flavor == Flavor::MySql && !is_tidb && provider != Some(Provider::Aurora);
         Self {
-            flavor: if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) },
+            flavor,
             version_number: version_number(&version),
             is_tidb,
-            provider: Provider::detect(variables),
+            provider,
             server_uuid,
             server_start: start,
             server_id: text("server_id").parse().unwrap_or(0),
@@ -128,6 +134,7 @@ impl ServerFacts {
                     .is_some_and(|value| !value.is_empty() && value != "0" && !value.eq_ignore_ascii_case("OFF"))
             }),
             generates_primary_keys: is_on("sql_generate_invisible_primary_key"),
+            lacks_change_buffering: has_change_buffer && text("innodb_change_buffering").eq_ignore_ascii_case("none"),
             sql_mode: text("sql_mode"),
             lower_case_table_names: text("lower_case_table_names").parse().unwrap_or(0),
             max_allowed_packet: text("max_allowed_packet").parse().unwrap_or(4 << 20),
@@ -198,7 +205,7 @@ impl ServerFacts {
 /// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
 const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
-const VARIABLES: [&str; 23] = [
+const VARIABLES: [&str; 24] = [
     "server_uuid",
     "server_uid",
     "server_id",
@@ -222,6 +229,7 @@ const VARIABLES: [&str; 23] = [
     "version_comment",
     "innodb_read_only",
     "innodb_native_foreign_keys",
+    "innodb_change_buffering",
 ];
 
 fn version_number(version: &str) -> (u16, u16, u16) {

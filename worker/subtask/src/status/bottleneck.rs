@@ -58,6 +58,7 @@ fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) ->
         blocked_on: sync.blocked_on.as_deref(),
         source_error: view.source_error.as_ref().map(|error| error.message.as_str()),
         throttle: view.gauges(),
+        lacks_change_buffering: sync.lacks_change_buffering,
         detached: DetachedState::ALL.into_iter().filter_map(|state| detached(view, state, now)).collect(),
     }
 }

@@ -119,6 +119,8 @@ pub struct SyncView {
     pub detached: Vec<DetachedTable>,
     /// What the main stream has waited for recently.
     pub profile: Arc<Profile>,
+    /// The target has switched `innodb_change_buffering` off.
+    pub lacks_change_buffering: bool,
     /// The main stream's last timer tick; `None` while that stream does not run.
     pub probed_at: Option<UnixMillis>,
 }

@@ -99,6 +99,7 @@ impl Streams {
         let validation = self.ownership.validator.status();
         let behind = self.core.rows().filter(|row| row.is_detached());
         let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
+        let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let round_error = self.rounds.first_copy_error();
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
@@ -112,6 +113,7 @@ impl Streams {
             }
             if let Some(sync) = view.replication_mut() {
                 sync.profile = Arc::new(totals.profiler.profile());
+                sync.lacks_change_buffering = lacks_change_buffering;
                 if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
                     (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
