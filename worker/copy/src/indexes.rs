@@ -59,7 +59,8 @@ impl Round<'_> {
             let n_bytes = shards.iter().filter_map(|shard| tables.get(shard)).map(|it| it.entry.data_bytes).sum();
             // Another source could be replicating rows and DDL into the table while this one still copies.
             let is_wanted = options::defers_indexes(&self.ownership.config, n_bytes)
-                && self.ownership.others.way_to(&target) == Reachability::None;
+                && self.ownership.others.way_to(&target) == Reachability::None
+                && !shards.iter().any(|shard| self.may_lose_foreign_keys(shard, tables));
             let is_pending = self.copier.indexes.claim(&target, &shards);
             if !(is_wanted || is_pending) || target::table_def(to, &target).await?.is_some() {
                 continue;
@@ -74,6 +75,13 @@ impl Round<'_> {
             new.extend(is_wanted.then_some((target, shards)));
         }
         Ok(new)
+    }
+
+    /// Whether the target may lack a foreign key of the shard. Nothing would then keep its index from being deferred,
+    /// and each cascade that replication applies would scan the table.
+    fn may_lose_foreign_keys(&self, shard: &TableName, tables: &BTreeMap<TableName, RoutedTable>) -> bool {
+        tables.get(shard).is_some_and(|routed| !routed.is_alone || !routed.target.extracted.is_empty())
+            && self.known.get(shard).is_some_and(|known| !known.table_def.foreign_keys.is_empty())
     }
 
     /// Drops the secondary indexes of `new` tables, each given with its source tables, and starts the builders.
