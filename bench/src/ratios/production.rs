@@ -37,6 +37,7 @@ pub enum Case {
     Replication(Distance),
     Lag,
     Rounds,
+    IndexOrder,
 }
 
 /// Runs one case, and stores its results for [`chart`].
@@ -50,6 +51,7 @@ pub async fn run(case: Case, options: &Options, out: &mut dyn Write, verdicts: &
         Case::Copy(distance) => Box::pin(copy::run(&mut contest, distance)).await,
         Case::Replication(distance) => Box::pin(replication::run(&mut contest, distance)).await,
         Case::Rounds => Box::pin(rounds::run(&mut contest)).await,
+        Case::IndexOrder => Box::pin(rounds::index_order(&mut contest)).await,
         Case::Lag => Box::pin(lag::run(&mut contest)).await,
     }
 }
