@@ -2,6 +2,8 @@
 //!
 //! A rate limit keeps the copy from finishing until a test lifts it, and the tests wait for rounds, not for time.
 
+#[path = "rounds/ddl.rs"]
+mod ddl;
 #[path = "rounds/one_view.rs"]
 mod one_view;
 
@@ -309,15 +311,11 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     Ok(())
 }
 
-/// The view would show the tool's table as it was before the swap. With more than 20 tables, no InnoDB id is compared.
+/// The view would show the tool's table as it was before the swap.
 #[tokio::test]
 async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<()> {
     const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
     let mut pair = servers(ServerKind::MySql, ServerKind::MariaDb, true, &[("big", COLUMNS, "n, n")]).await?;
-    let small = Vec::from_iter((0..21).map(|n| format!("CREATE TABLE app.small{n} ({COLUMNS})")));
-    pair.on_source(&Vec::from_iter(small.iter().map(String::as_str))).await?;
-    // `create_time` is exact to a second.
-    pair.on_source(&["DO SLEEP(1)"]).await?;
     pair.instance = "mydumper: {threads: 1, max-view-age: 2s}".to_owned();
     pair.sections = "online-ddl: true\nthrottle: {copy-rows-per-second: 100}".to_owned();
     let run = pair.spawn().await?;
@@ -377,7 +375,9 @@ async fn a_throttled_copy_does_not_list_many_tables_for_each_page() -> Result<()
             "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON",
         ])
         .await?;
-    let run = start(&mut pair, 10, "threads: 1", "").await?;
+    // Only a copy without the binlog compares InnoDB's ids.
+    pair.mode = "full";
+    let run = start(&mut pair, 10, "threads: 1, where: 'id > 0'", "").await?;
     // Each page has one row.
     until(&pair, &run, "SELECT COUNT(*) >= 20 FROM app.t").await?;
     let lists = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT name, table_id %innodb_sys_tables'";

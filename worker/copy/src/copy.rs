@@ -9,6 +9,7 @@
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
 //! taken over.
 
+mod ddl_guard;
 mod duplicates;
 mod jobs;
 mod segments;
@@ -47,11 +48,13 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
-pub(super) use self::{duplicates::DuplicateRules, jobs::Jobs, segments::SegmentQueue, shared_scan::SharedScans};
+pub(super) use self::{
+    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, segments::SegmentQueue, shared_scan::SharedScans,
+};
 use self::{jobs::Next, small_chunks::SmallChunks};
 use crate::{
     error::Error,
-    identity::{CreateTimes, IdCheck, TableIdentity},
+    identity::TableIdentity,
     pages::{AfterRow, Pages},
     source::{MAX_KEY_BYTES, values},
 };
@@ -98,8 +101,7 @@ pub(super) struct CopyRound {
     pub(super) n_shrinks: u32,
     pub(super) scans: SharedScans,
     pub(super) jobs: Jobs,
-    pub(super) create_times: CreateTimes,
-    pub(super) id_check: IdCheck,
+    pub(super) ddl_guard: DdlGuard,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
@@ -112,8 +114,8 @@ pub(super) enum PairEnd {
     /// There is no further chunk.
     Done,
     Drained,
-    /// The source's connection is lost, and its view with it.
-    ReaderLost(mysql_async::Error),
+    /// A connection to the source is lost, and the view cannot be used without it.
+    ReaderLost(Error),
     /// The next round has to write smaller transactions.
     TooLarge(Error),
     Left(EarlyEnd),
@@ -152,7 +154,7 @@ enum ReadEnd {
     /// The round is over. The connection may be in the middle of a result set.
     Expired,
     Changed,
-    Lost(mysql_async::Error),
+    Lost(Error),
     Failed(Error),
 }
 
@@ -280,7 +282,7 @@ async fn read_chunk(
             if matches!(end, ReadEnd::Changed)
                 && let Err(error) = Box::pin(read_view::release(reader)).await
             {
-                return ReadEnd::Lost(error);
+                return ReadEnd::Lost(Error::Read(error));
             }
             return end;
         }
@@ -298,16 +300,7 @@ async fn read_page(
     tx: &mut BatchSender,
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
-    let is_same = match Box::pin(round.create_times.is_same(reader, &chunk.table, &table.identity)).await {
-        Err(Error::Read(error)) => Err(ReadEnd::of(error)),
-        is_same => is_same.map_err(ReadEnd::Failed),
-    }?;
-    let (ids, checks_id_first) = (&round.id_check, round.id_check.is_cheap());
-    if !is_same
-        || (checks_id_first && !ids.matches(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)?)
-    {
-        return Err(ReadEnd::Changed);
-    }
+    Box::pin(round.ddl_guard.lock(reader, &chunk.table, &table.identity)).await?;
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {
@@ -333,10 +326,8 @@ async fn read_page(
         }
     };
     answer.drop_result().await.map_err(ReadEnd::of)?;
-    // A swapped table must stay unfinished: replication then restarts it at the RENAME.
-    let checks_id = last.is_last && !checks_id_first;
-    if checks_id && !ids.matches(reader, &chunk.table, &table.identity).await.map_err(ReadEnd::of)? {
-        return Err(ReadEnd::Changed);
+    if last.is_last {
+        round.ddl_guard.confirm_chunk(reader, &chunk.table, &table.identity).await?;
     }
     // A proxy or a watchdog may have closed the connection while the last rows were in socket buffers. They are valid.
     let released = read_view::release(reader).await.map_err(ReadEnd::of);
@@ -368,9 +359,9 @@ impl ReadEnd {
         match error_number::number(&error) {
             // The table was altered after the view began, or the table or a column is gone.
             Some(1412 | 1146 | 1054 | 1051) => Self::Changed,
-            Some(number) if error_number::ends_connection(number) => Self::Lost(error),
+            Some(number) if error_number::ends_connection(number) => Self::Lost(Error::Read(error)),
             Some(_) => Self::Failed(Error::Read(error)),
-            None => Self::Lost(error),
+            None => Self::Lost(Error::Read(error)),
         }
     }
 }

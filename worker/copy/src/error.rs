@@ -142,6 +142,8 @@ pub enum Error {
     View(ViewError),
     #[error("tables of the source come and go faster than they can be listed")]
     ListMoves,
+    #[error("cannot search the source's binlog for DDL that is newer than the read view")]
+    DdlWatch(#[source] Report),
     #[error("{table} is not copied completely and the binlog has not dropped it, but the source does not list it")]
     Missing { table: TableName },
     #[error("{table} was altered in the source while it was copied")]
@@ -195,7 +197,7 @@ impl Error {
             Self::Read(error) => dm_mysql::retry(error),
             Self::DumpDirectory(error) => error.retry(),
             Self::View(error) => error.retry(),
-            Self::ListMoves | Self::Missing { .. } | Self::Altered { .. } => Retry::Backoff,
+            Self::ListMoves | Self::DdlWatch(_) | Self::Missing { .. } | Self::Altered { .. } => Retry::Backoff,
             Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
@@ -235,6 +237,11 @@ impl Coded for Error {
             Self::SeveralPositions => Code { workaround: COPY_AGAIN, ..CANNOT_EMPTY },
             Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
+            Self::DdlWatch(_) => Code {
+                workaround: "The task retries automatically. Check that the source keeps its binlog, and that the account \
+                             has the REPLICATION SLAVE privilege.",
+                ..READ
+            },
             Self::Missing { .. } => {
                 Code { workaround: "Grant SELECT on it, or remove it from `block-allow-list`.", ..READ }
             }

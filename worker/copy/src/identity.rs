@@ -1,5 +1,6 @@
-//! Detects whether a source table was replaced, truncated or altered during the full copy. Comparing definitions is not
-//! enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same name and columns.
+//! Guesses whether a source table was replaced, truncated or altered during a dump, or during a copy that reads no
+//! binlog. Comparing definitions is not enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same
+//! name and columns. The guess may miss an EXCHANGE PARTITION, so all other copies ask the binlog (ADR 101).
 //!
 //! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
 //! the id, which needs the PROCESS privilege.

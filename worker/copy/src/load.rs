@@ -39,7 +39,7 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let position = locked(&run.copier.estimated).view.clone();
     run.estimate(&tables, &position);
     let (copies, targets) = prepare(run, &tables, &ledger).await?;
-    let round = run.new_round(position, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
+    let round = run.new_round(position, None, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
 
     chunks.retain(|(row, _)| row.state != ChunkState::Done);
     let n_writers = run.options.n_pairs.min(chunks.len()).min(run.rows.len());

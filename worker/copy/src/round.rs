@@ -18,6 +18,7 @@ use dm_copy_plan::{
     position::SnapshotPosition,
 };
 use dm_ddl::table::Table;
+use dm_feed::ddl_watch::DdlWatch;
 use dm_fence::ProgressRow;
 use dm_model::{
     TableName,
@@ -43,9 +44,8 @@ use tracing::{info, warn};
 
 use crate::{
     Round, RoundKind, View,
-    copy::{CopyRound, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
+    copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
     error::Error,
-    identity::{CreateTimes, IdCheck},
     planned_table::{PlannedTable, RoutedTable},
     show_duplicates, target,
 };
@@ -126,7 +126,8 @@ impl<'a> Round<'a> {
         self.defer_indexes(to_defer).await?;
         self.estimate(&view.tables, &view.position);
         let n_pairs = jobs.len().min(self.rows.len());
-        let round = self.new_round(view.position.clone(), copies, self.duplicate_rules(&view.tables, targets), jobs);
+        let duplicates = self.duplicate_rules(&view.tables, targets);
+        let round = self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
         let end = self.copy_chunks(&round, view, n_pairs).await;
         self.show_incidents();
         end
@@ -304,6 +305,7 @@ impl<'a> Round<'a> {
     pub(super) fn new_round(
         &self,
         snapshot_position: SnapshotPosition,
+        ddl_watch: Option<DdlWatch>,
         tables: BTreeMap<TableName, TableCopy>,
         duplicates: DuplicateRules,
         jobs: VecDeque<ChunkJob>,
@@ -316,8 +318,7 @@ impl<'a> Round<'a> {
             stop,
             filter: self.options.filter.clone(),
             snapshot_position,
-            create_times: CreateTimes::new(&self.ownership.source),
-            id_check: IdCheck::new(tables.len()),
+            ddl_guard: DdlGuard::new(ddl_watch, &self.ownership.source, tables.len()),
             tables,
             duplicates,
             statement_bytes,
@@ -353,7 +354,7 @@ impl<'a> Round<'a> {
             };
             match end {
                 PairEnd::Done | PairEnd::Drained => continue,
-                PairEnd::ReaderLost(error) => lost = Some(Error::Read(error)),
+                PairEnd::ReaderLost(error) => lost = Some(error),
                 PairEnd::TooLarge(error) => {
                     self.copier.n_shrinks.store(round.n_shrinks + 1, Ordering::Relaxed);
                     lost = Some(error);

@@ -1,6 +1,7 @@
 //! Opens the read view of a round, and determines the table definitions at its position.
 //!
-//! Definitions are not part of a snapshot. They are read before and after it is opened, and count only if both agree.
+//! Definitions are not part of a snapshot. They are read before and after it is opened, and count only if both agree
+//! and the binlog has no DDL of the table in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +9,7 @@ use dm_copy_plan::{ChunkKey, Order, ledger::Ledger, position::SnapshotPosition, 
 use dm_ddl::table::Table;
 use dm_feed::{
     Source,
+    ddl_watch::DdlWatch,
     read_view::{self, ReadView},
 };
 use dm_model::TableName;
@@ -31,6 +33,8 @@ const LIST_TRIES: u32 = 5;
 pub struct View {
     pub position: SnapshotPosition,
     pub(crate) readers: Vec<Conn>,
+    /// `None` if the copy reads no binlog.
+    pub(crate) ddl_watch: Option<DdlWatch>,
     pub(crate) opened_at: Instant,
     /// All replicated tables.
     pub(crate) tables: BTreeMap<TableName, RoutedTable>,
@@ -47,6 +51,7 @@ impl View {
     /// Ends the source's transactions. Only position and definitions remain.
     pub fn close(&mut self) {
         self.readers.clear();
+        self.ddl_watch = None;
     }
 
     /// Returns the definition of `target`, which is created from the source's `table` if it is missing.
@@ -129,6 +134,8 @@ impl Round<'_> {
                 if config.mode.has_sync() && location.is_empty() {
                     return Err(Error::NoBinlog);
                 }
+                let has_binlog = self.follows_binlog || self.kind == RoundKind::Repair;
+                let ddl_watch = has_binlog.then(|| DdlWatch::start(source, &server, location.position.clone()));
                 let (opened_at, after, mut table_defs) = (Instant::now(), self.listing(tables).await?, BTreeMap::new());
                 for (name, sql) in after.statements {
                     let (Some(earlier), table_def) = (before.statements.get(&name), source::parse(&name, &sql)?) else {
@@ -140,9 +147,13 @@ impl Round<'_> {
                         table_defs.insert(name, (sql, table_def));
                     }
                 }
+                if let Some(watch) = &ddl_watch {
+                    let logged = watch.catch_up().await.map_err(Error::DdlWatch)?;
+                    table_defs.retain(|name, _| !logged.may_have_changed(name));
+                }
                 if tables.is_some() || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2] {
                     let position = SnapshotPosition { server, location };
-                    return Ok(View { position, readers, opened_at, tables: after.tables, table_defs });
+                    return Ok(View { position, readers, ddl_watch, opened_at, tables: after.tables, table_defs });
                 }
                 info!("tables came, went or changed while the view was opened; opening another");
             }
@@ -169,7 +180,9 @@ impl Round<'_> {
             Err(error) => return Err(Error::Read(error)),
         }
         let entries = source::list(conn, rules, online_ddl.as_ref()).await?;
-        let identities = identity::all(conn, &entries).await?;
+        // `task-mode: full` may have to continue without the binlog, even if it has begun with it.
+        let may_lack_binlog = self.kind == RoundKind::First && !self.ownership.config.mode.has_sync();
+        let identities = if may_lack_binlog { identity::all(conn, &entries).await? } else { BTreeMap::new() };
         let tables = self.route(entries, identities)?;
         if source.facts.lower_case_table_names == 0 {
             return Ok(tables);

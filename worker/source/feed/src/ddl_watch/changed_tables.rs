@@ -1,0 +1,89 @@
+//! Collects the tables that statements of the binlog change.
+//!
+//! A table that is listed by mistake only waits for the next read view. So names are compared without case, and a
+//! statement whose meaning is uncertain counts for every table that it may name.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{ParseContext, StatementKind, Treatment, parse_from_source, split, statement::TableRole};
+use dm_model::TableName;
+
+/// All names and texts are in lower case.
+#[derive(Debug, Default)]
+pub(super) struct ChangedTables {
+    tables: BTreeSet<TableName>,
+    dropped_schemas: BTreeSet<String>,
+    /// Statements that cannot be parsed, or whose names depend on the client's charset.
+    uncertain: BTreeSet<String>,
+}
+
+impl ChangedTables {
+    /// `schema` is the session's default database.
+    pub(super) fn add(&mut self, sql: &[u8], schema: &str, context: &ParseContext) {
+        let text = String::from_utf8_lossy(sql);
+        let pieces = match parse_from_source(&text, context) {
+            Ok(statement) if statement.treatment() != Treatment::Ddl => return,
+            // It has no effect on an existing table, and some applications send it with every request.
+            Ok(statement) if statement.kind == StatementKind::CreateTable && statement.is_guarded() => return,
+            Ok(statement) if sql.is_ascii() => split(&statement, schema).ok(),
+            Ok(_) | Err(_) => None,
+        };
+        let Some(pieces) = pieces else {
+            self.uncertain.insert(text.to_lowercase());
+            return;
+        };
+        for piece in pieces {
+            let dropped = piece.database().filter(|_| piece.kind() == StatementKind::DropDatabase);
+            self.dropped_schemas.extend(dropped.map(str::to_lowercase));
+            let changed =
+                piece.tables().filter(|(role, _)| !matches!(role, TableRole::LikeSource | TableRole::ForeignKeyParent));
+            self.tables.extend(changed.map(|(_, table)| lower_case(&table)));
+        }
+    }
+
+    pub(super) fn may_contain(&self, table: &TableName) -> bool {
+        let table = lower_case(table);
+        let may_name = |sql: &str, name: &str| sql.contains(name) || (!name.is_ascii() && !sql.is_ascii());
+        let may_change = |sql: &String| {
+            may_name(sql, &table.table)
+                || (may_name(sql, &table.schema) && (sql.contains("database") || sql.contains("schema")))
+        };
+        self.tables.contains(&table)
+            || self.dropped_schemas.contains(&table.schema)
+            || self.uncertain.iter().any(may_change)
+    }
+}
+
+fn lower_case(name: &TableName) -> TableName {
+    TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_statement_counts_for_the_tables_whose_rows_or_columns_it_may_change() {
+        let cases: [(&[u8], &str); 12] = [
+            (b"ALTER TABLE events EXCHANGE PARTITION p0 WITH TABLE shop.archive", "events archive"),
+            (b"RENAME TABLE events TO _events_del, _events_gho TO events", "events"),
+            (b"TRUNCATE `Archive`", "archive"),
+            (b"DROP DATABASE shop", "events archive café"),
+            (b"DROP TABLE other.events", ""),
+            (b"CREATE TABLE archive LIKE events", "archive"),
+            (b"CREATE TABLE IF NOT EXISTS events (id INT)", ""),
+            (b"ALTER TABLE archive ADD FOREIGN KEY (id) REFERENCES events (id)", "archive"),
+            (b"ANALYZE TABLE events", ""),
+            (b"INSERT INTO events VALUES (1)", ""),
+            (b"ALTER TABLE events ADD (", "events"),
+            (b"TRUNCATE `caf\xe9`", "café"),
+        ];
+        for (sql, expected) in cases {
+            let mut changed = ChangedTables::default();
+            changed.add(sql, "shop", &ParseContext::default());
+            let mut found = vec!["events", "archive", "café"];
+            found.retain(|table| changed.may_contain(&TableName::new("shop", *table)));
+            assert_eq!(found.join(" "), expected, "{}", String::from_utf8_lossy(sql));
+        }
+    }
+}
