@@ -1,9 +1,9 @@
 //! DDL that moves rows between tables or names while their copy is unfinished.
 
 use anyhow::{Result, ensure};
-use dm_tests::{ServerKind, gate::Gate};
+use dm_tests::{ServerKind, Version, gate::Gate};
 
-use super::{servers, start, until};
+use super::{SHORT, next_round, servers, start, until};
 
 const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
 
@@ -38,4 +38,38 @@ async fn a_partition_is_exchanged_after_the_view_in_mariadb() -> Result<()> {
 #[tokio::test]
 async fn a_partition_is_exchanged_after_the_view_in_mysql() -> Result<()> {
     Box::pin(exchanged_after_the_view(ServerKind::MySql)).await
+}
+
+/// One exchange empties a covered partition, and the next fills it again from a table that is not copied yet.
+async fn exchanged_every_night(source: ServerKind, target: impl Into<Version>) -> Result<()> {
+    let mut pair = servers(source, target, true, &[("events", COLUMNS, "n, 1")]).await?;
+    pair.on_source(&["CREATE TABLE app.spare LIKE app.events", &partition_by("events", 11)]).await?;
+    let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), "").await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM app.events WHERE id = 20").await?;
+    // A restart of the table would undo this.
+    pair.target.execute(&["UPDATE app.events SET v = 7 WHERE id = 20"]).await?;
+    const EXCHANGE: &str = "ALTER TABLE app.events EXCHANGE PARTITION p0 WITH TABLE app.spare";
+    pair.on_source(&[EXCHANGE, "UPDATE app.spare SET v = 2"]).await?;
+    next_round(&pair, &run).await?;
+    // The first UPDATE moves a row that the target may lack into a partition that is not copied again.
+    let moves = ["DELETE FROM app.events WHERE id = 12", "UPDATE app.events SET id = 12 WHERE id = 3"];
+    pair.on_source(&[EXCHANGE, moves[0], moves[1], "UPDATE app.events SET v = 3 WHERE id = 4"]).await?;
+    next_round(&pair, &run).await?;
+    run.abort().await;
+    let run = start(&mut pair, 0, SHORT, "").await?;
+    pair.settle(&run).await?;
+    ensure!(pair.target.number("SELECT v FROM app.events WHERE id = 20").await? == 7, "the table was restarted");
+    pair.target.execute(&["UPDATE app.events SET v = 1 WHERE id = 20"]).await?;
+    pair.same(&["app"]).await
+}
+
+#[tokio::test]
+async fn only_the_exchanged_partition_is_copied_again() -> Result<()> {
+    Box::pin(exchanged_every_night(ServerKind::MySql, ServerKind::MySql)).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn only_the_exchanged_partition_is_copied_again_into_tidb() -> Result<()> {
+    Box::pin(exchanged_every_night(ServerKind::MariaDb, Version::TIDB)).await
 }

@@ -272,7 +272,9 @@ async fn read_chunk(
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let mut pages = Pages::new(&table.copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    let of_partitions = job.row.partitions.as_deref().map(|names| Box::new(table.copy.of_partitions(names)));
+    let copy = of_partitions.as_deref().unwrap_or(&table.copy);
+    let mut pages = Pages::new(copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
     let mut tx = BatchSender { tx, can_resume: false };
     while let Some(sql) = pages.next_select().await {
         let page = read_page(round, table, (&job.row, sql), &mut pages, reader, &mut tx);

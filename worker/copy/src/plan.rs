@@ -115,6 +115,9 @@ impl Round<'_> {
             if self.known.get(&name).is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now)) {
                 self.untracked.insert(name.clone());
             }
+            if !Box::pin(self.plan_partitions(&name, routed, to, writer)).await? {
+                continue;
+            }
             let obstacle = self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
             if let Some(reason) = &obstacle
                 && !Box::pin(self.restart(&name, routed, reason, to, writer)).await?
@@ -401,7 +404,7 @@ impl Round<'_> {
             }
             Clearing::Delete => {
                 warn!(table = %name, %target, "deleting the table's rows from the target to copy it again");
-                return self.delete_rows(routed, writer).await;
+                return self.delete_rows(&target.to_string(), routed, writer).await;
             }
         }
         Ok(true)
@@ -414,12 +417,18 @@ impl Round<'_> {
         table.is_some_and(|it| self.ownership.translator.binary_columns.are_pending(name, it))
     }
 
-    /// Returns false if rows are left because the view must not stay open any longer.
-    async fn delete_rows(&self, routed: &RoutedTable, writer: &mut Writer) -> Result<bool, EarlyEnd> {
+    /// Deletes the table's rows in `from`, which is its target or a partition of it. Returns false if rows are left
+    /// because the view must not stay open any longer.
+    pub(super) async fn delete_rows(
+        &self,
+        from: &str,
+        routed: &RoutedTable,
+        writer: &mut Writer,
+    ) -> Result<bool, EarlyEnd> {
         // Without a condition, `owns_rows` has found the table empty, so its rows are another shard's.
-        let (target, Some(own)) = (&routed.target.table, &routed.own_rows) else { return Ok(true) };
+        let Some(own) = &routed.own_rows else { return Ok(true) };
         let (delete, since) =
-            ([SqlWrite::new(format!("DELETE FROM {target} WHERE {own} LIMIT {EMPTY_ROWS}"))], Instant::now());
+            ([SqlWrite::new(format!("DELETE FROM {from} WHERE {own} LIMIT {EMPTY_ROWS}"))], Instant::now());
         while writer
             .write(&delete)
             .await

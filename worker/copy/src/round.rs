@@ -3,6 +3,7 @@
 //! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
 
 mod incidents;
+mod partitions;
 mod view_limit;
 
 use std::{
@@ -120,6 +121,7 @@ impl<'a> Round<'a> {
             wanted.push(target::Wanted { table, create_sql: create_sql.clone(), target: &routed.target.table });
             jobs.extend(self.ledger().jobs(table).map_err(Error::from)?);
         }
+        Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
         let to_defer = self.tables_to_defer(&view.tables, &mut to).await?;
         let (copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
         let _closed = to.disconnect().await;

@@ -215,6 +215,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
                 tool_table,
                 needs_check: false,
                 restarts_copy: None,
+                exchanged_partition: None,
                 kept_rows: None,
                 loses_rows: false,
             })
@@ -260,6 +261,7 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
         };
         statements.push(table_def::put(target, &row));
         statements.extend(stored.restarts_copy.into_iter().flat_map(|it| chunk::restart(target, &stored.table, it)));
+        statements.extend(stored.exchanged_partition.iter().map(|name| chunk::exchange(target, &stored.table, name)));
         // The ALTER may have given existing rows other values than in the source, so schedule a comparison.
         statements
             .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));

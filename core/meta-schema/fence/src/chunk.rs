@@ -48,6 +48,8 @@ pub struct ChunkRow {
     pub has_collided: bool,
     /// The target already has the keys of this range, and replication maintains them. The copy overwrites the rows.
     pub is_replicated: bool,
+    /// If set, the target has the rows of this range except in these partitions, and the copy reads only them.
+    pub partitions: Option<Vec<String>>,
     /// The position of the view the chunk was read at; `None` while planned.
     pub snapshot: Option<Location>,
     /// Identity of the server that the position belongs to; empty while planned.
@@ -63,6 +65,10 @@ pub enum Restart {
 }
 
 impl ChunkRow {
+    /// The number of a row that is no chunk, but a marker: its `partitions` were exchanged, and have stale rows in the
+    /// target. A release that does not know it takes it for a [stale](Restart::Stale) table.
+    pub const EXCHANGED: u32 = i32::MAX.cast_unsigned();
+
     /// The only chunk of a table that has yet to be split. Stale rows are stored like an interrupted chunk without a key
     /// at which to resume.
     pub fn unplanned(table: TableName, restart: Restart) -> Self {
@@ -78,6 +84,7 @@ impl ChunkRow {
             n_duplicates: 0,
             has_collided: false,
             is_replicated: false,
+            partitions: None,
             snapshot: None,
             server: String::new(),
         }

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use dm_ddl::{Condition, table::Table};
+use dm_model::name::quote_identifier;
 use dm_row::{
     literal::{text::push_binary, write_to},
     mapping::{Mapping, Spec, ValueOrigin},
@@ -24,7 +25,7 @@ use super::{
 };
 
 /// How one table is copied; compiled once.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Copy {
     mapping: Arc<Mapping>,
     table_def: Table,
@@ -33,6 +34,8 @@ pub struct Copy {
     columns: Vec<TextColumn>,
     key_columns: Vec<TextColumn>,
     n_selected: usize,
+    /// If set, only these partitions are read.
+    partitions: Option<Vec<String>>,
 }
 
 /// The statement that writes the rows, which determines what happens on a duplicate key.
@@ -77,7 +80,13 @@ impl Copy {
             select_list: select_list.join(","),
             columns,
             key_columns,
+            partitions: None,
         }
+    }
+
+    /// The same copy, but it reads only these partitions, which may be none.
+    pub fn of_partitions(&self, partitions: &[String]) -> Self {
+        Self { partitions: Some(partitions.iter().map(|name| quote_identifier(name)).collect()), ..self.clone() }
     }
 
     /// The mapping of the rows.
@@ -93,7 +102,12 @@ impl Copy {
     /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
     pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
-        select::chunk(name, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
+        let from = match self.partitions.as_deref() {
+            None => name.to_string(),
+            Some([]) => return format!("SELECT {} FROM {name} WHERE FALSE", self.select_list).into_bytes(),
+            Some(partitions) => format!("{name} PARTITION ({})", partitions.join(",")),
+        };
+        select::chunk(&from, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
     }
 
     /// The beginning of a statement that writes rows: everything before the first `(…)`.

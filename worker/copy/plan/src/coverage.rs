@@ -5,7 +5,7 @@
 
 mod locator;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use dm_ddl::copy_order::chunk_key::can_locate;
 use dm_ddl::table::{Column, DataType, Table, standard_name};
@@ -22,6 +22,32 @@ pub enum Coverage {
     Restart(Restart),
     /// At least one range of the table's [`ChunkKey`]. They are disjoint.
     Ranges(Vec<Chunk>),
+    /// As `Ranges`, but rows of these exchanged partitions may be missing or stale until they are copied again. A binlog
+    /// row does not show its partition, so all covered changes are applied in safe mode.
+    ExceptPartitions { ranges: Vec<Chunk>, partitions: BTreeSet<String> },
+}
+
+impl Coverage {
+    /// What the target holds after it has exchanged `partition` with an unfinished table, or while its own table was
+    /// unfinished. `before` is `None` for a finished table.
+    pub fn after_exchange(before: Option<&Self>, partition: &str) -> Self {
+        let (ranges, mut partitions) = match before.cloned() {
+            Some(Self::Restart(_)) => return Self::Restart(Restart::Stale),
+            Some(Self::Ranges(ranges)) => (ranges, BTreeSet::new()),
+            Some(Self::ExceptPartitions { ranges, partitions }) => (ranges, partitions),
+            None => (vec![Chunk::ALL], BTreeSet::new()),
+        };
+        partitions.insert(partition.to_owned());
+        Self::ExceptPartitions { ranges, partitions }
+    }
+
+    /// The covered ranges; `None` if nothing is covered.
+    pub fn ranges(&self) -> Option<&[Chunk]> {
+        match self {
+            Self::Restart(_) => None,
+            Self::Ranges(ranges) | Self::ExceptPartitions { ranges, .. } => Some(ranges),
+        }
+    }
 }
 
 /// The source tables whose copy is not finished.

@@ -89,7 +89,7 @@ impl Ledger {
     }
 
     pub fn is_done(&self, table: &TableName) -> bool {
-        self.chunks(table).all(|row| row.state == ChunkState::Done)
+        self.chunks(table).all(|row| row.state == ChunkState::Done) && self.exchanged(table).is_empty()
     }
 
     pub fn is_complete(&self) -> bool {
@@ -222,7 +222,48 @@ impl Ledger {
             }
             ranges.push(Chunk { lower: bounds(first)?.lower, upper: bounds(last)?.upper });
         }
-        Ok(if ranges.is_empty() { Coverage::Restart(Restart::Empty) } else { Coverage::Ranges(ranges) })
+        let coverage = if ranges.is_empty() { Coverage::Restart(Restart::Empty) } else { Coverage::Ranges(ranges) };
+        let to_read = self.chunks(table).filter(|row| row.state != ChunkState::Done);
+        let partitions = to_read.flat_map(|row| row.partitions.iter().flatten()).chain(self.exchanged(table));
+        Ok(partitions.fold(coverage, |coverage, partition| Coverage::after_exchange(Some(&coverage), partition)))
+    }
+
+    /// The partitions that were exchanged since the table's last round. Their rows in the target are stale.
+    pub fn exchanged(&self, table: &TableName) -> &[String] {
+        let marker = self.tables.get(table).and_then(|rows| rows.get(&ChunkRow::EXCHANGED));
+        marker.and_then(|row| row.partitions.as_deref()).unwrap_or_default()
+    }
+
+    /// The plan that replaces the table's rows once its [exchanged](Self::exchanged) partitions are empty in the target.
+    /// It reads them again in the covered ranges, which stay covered. The other chunks read all partitions anyway.
+    ///
+    /// # Errors
+    /// A stored bound is corrupt.
+    pub fn to_copy_exchanged(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
+        let mut rows = self.split_at_last_keys(table)?;
+        if rows.is_empty() {
+            rows.push(ChunkRow { state: ChunkState::Done, ..ChunkRow::unplanned(table.clone(), Restart::Empty) });
+        }
+        for row in &mut rows {
+            if row.state == ChunkState::Done {
+                // It is not `Planned`, because the target has its other partitions.
+                (row.state, row.last_key, row.is_replicated) = (ChunkState::Copying, None, true);
+                row.partitions = Some(Vec::new());
+            }
+            if let Some(partitions) = &mut row.partitions {
+                partitions.extend_from_slice(self.exchanged(table));
+                partitions.sort();
+                partitions.dedup();
+            }
+        }
+        Ok(rows)
+    }
+
+    /// The table's chunks, each either done or without a row yet.
+    fn split_at_last_keys(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
+        let done = self.chunks(table).filter(|row| row.state == ChunkState::Done).cloned();
+        let others = self.jobs(table)?.into_iter().flat_map(|job| job.split_from.into_iter().chain([job.row]));
+        Ok(done.chain(others).collect())
     }
 
     /// A plan that reads the whole table again without changing its coverage.
@@ -231,11 +272,9 @@ impl Ledger {
     /// A stored bound is corrupt.
     pub fn to_overwrite(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
         let new = ChunkRow::unplanned(table.clone(), Restart::Empty);
-        if self.is_done(table) {
+        if self.chunks(table).all(|row| row.state == ChunkState::Done) {
             return Ok(vec![ChunkRow { is_replicated: true, ..new }]);
         }
-        let done = self.chunks(table).filter(|row| row.state == ChunkState::Done).cloned();
-        let others = self.jobs(table)?.into_iter().flat_map(|job| job.split_from.into_iter().chain([job.row]));
         let reset = |ChunkRow { chunk, lower_key, upper_key, state, is_replicated, .. }| ChunkRow {
             chunk,
             lower_key,
@@ -243,7 +282,7 @@ impl Ledger {
             is_replicated: is_replicated || state == ChunkState::Done,
             ..new.clone()
         };
-        Ok(done.chain(others).map(reset).collect())
+        Ok(self.split_at_last_keys(table)?.into_iter().map(reset).collect())
     }
 
     pub fn counts(&self) -> Counts {
@@ -281,7 +320,7 @@ impl Ledger {
 
     /// The chunks of a table, by number.
     pub fn chunks(&self, table: &TableName) -> impl Iterator<Item = &ChunkRow> {
-        self.tables.get(table).into_iter().flat_map(BTreeMap::values)
+        self.tables.get(table).into_iter().flat_map(BTreeMap::values).filter(|row| row.chunk != ChunkRow::EXCHANGED)
     }
 }
 

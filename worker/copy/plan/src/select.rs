@@ -77,7 +77,7 @@ pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: 
 
 /// The query that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
 pub(super) fn chunk(
-    name: &TableName,
+    name: &impl std::fmt::Display,
     table: &Table,
     key: Option<&ChunkKey>,
     select_list: &str,

@@ -29,6 +29,8 @@ pub struct StoredTableDef {
     pub needs_check: bool,
     /// The DDL also replaces the table's chunks with this marker. Never set in what is read from the target.
     pub restarts_copy: Option<Restart>,
+    /// The DDL also marks this partition to be copied again. Never set in what is read from the target.
+    pub exchanged_partition: Option<String>,
     /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
     pub kept_rows: Option<Box<KeptRows>>,
     /// The target would have kept the rows that the DDL removes, but not all of them were copied yet. Never set in what
@@ -59,6 +61,7 @@ impl StoredTableDef {
             kept_rows: None,
             loses_rows: false,
             restarts_copy: None,
+            exchanged_partition: None,
         }
     }
 
@@ -73,6 +76,7 @@ impl StoredTableDef {
             kept_rows: None,
             loses_rows: false,
             restarts_copy: None,
+            exchanged_partition: None,
         }
     }
 

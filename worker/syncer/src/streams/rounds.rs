@@ -142,8 +142,11 @@ impl Rounds {
     }
 
     pub(super) fn note_restarts(&mut self, table_defs: &[StoredTableDef]) {
-        let restart = |it: &StoredTableDef| Some((it.table.clone(), Coverage::Restart(it.restarts_copy?)));
-        self.unfinished.extend(table_defs.iter().filter_map(restart));
+        for StoredTableDef { table, restarts_copy, exchanged_partition, .. } in table_defs {
+            let exchanged = |name: &str| Coverage::after_exchange(self.unfinished.get(table), name);
+            let coverage = restarts_copy.map(Coverage::Restart).or(exchanged_partition.as_deref().map(exchanged));
+            self.unfinished.extend(coverage.map(|coverage| (table.clone(), coverage)));
+        }
     }
 
     /// Whether the main stream must stay closed. Catch-up streams depend on it.

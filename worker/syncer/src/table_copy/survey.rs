@@ -107,7 +107,9 @@ impl CopyJob {
         let notes: Vec<EmptyTarget> = table_copy::load_empty(conn, fence, &due.target.table).await?;
         match (self.unfinished.get(&due.row.table), &mut due.row.reason.rows) {
             (Some(Coverage::Restart(Restart::Empty)), rows) => *rows = TargetRows::None,
-            (Some(Coverage::Restart(Restart::Stale)), rows) => *rows = TargetRows::Partial,
+            (Some(Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. }), rows) => {
+                *rows = TargetRows::Partial
+            }
             (Some(Coverage::Ranges(_)) | None, _) => {}
         }
         // A note covers a shard that was suspended when the table was empty, and has written nothing since.

@@ -88,7 +88,7 @@ const COLUMNS: [(&str, &str); 17] = [
   epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), last_key VARBINARY(3072) NULL,
   state ENUM('planned','copying','done'), row_count BIGINT, byte_count BIGINT,
   snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, snap_server VARCHAR(255) NULL,
-  duplicate_count BIGINT, has_collided BOOL, is_replicated BOOL,
+  duplicate_count BIGINT, has_collided BOOL, is_replicated BOOL, src_partitions TEXT NULL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
     ),
     (
@@ -184,7 +184,10 @@ const COLUMNS: [(&str, &str); 17] = [
     ),
 ];
 
-/// Creates the schema and missing tables.
+/// Columns that the tables of an earlier release lack: the table, the column and its type.
+const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT NULL")];
+
+/// Creates the schema, and missing tables and columns.
 ///
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
@@ -216,7 +219,25 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
         reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");
     }
+    for (table, column, data_type) in ADDED_COLUMNS {
+        ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
+    }
     Ok(())
+}
+
+async fn ensure_column(conn: &mut Conn, table: &str, column: &str, data_type: &str) -> Result<()> {
+    const ER_BAD_FIELD_ERROR: u16 = 1054;
+    const ER_DUP_FIELDNAME: u16 = 1060;
+    match conn.query_drop(format!("SELECT {column} FROM {table} LIMIT 0")).await {
+        Err(error) if error_number::number(&error) == Some(ER_BAD_FIELD_ERROR) => {}
+        found => return found.map_err(Error::query("read the columns of a meta table")),
+    }
+    let sql = format!("ALTER TABLE {table} ADD COLUMN {column} {data_type}");
+    match conn.query_drop(&sql).await {
+        // Another worker has added it meanwhile.
+        Err(error) if error_number::number(&error) == Some(ER_DUP_FIELDNAME) => Ok(()),
+        added => added.map_err(Error::execute(&sql)),
+    }
 }
 
 #[cfg(test)]

@@ -151,8 +151,9 @@ pub enum PartitionChange {
     Rebuild,
     Coalesce,
     Split,
-    /// Index of the other table among the statement's tables.
     Exchange {
+        partition: String,
+        /// Index of the other table among the statement's tables.
         with: usize,
     },
     /// The whole clause.

@@ -118,3 +118,48 @@ fn a_shared_scan_is_kept_only_if_all_its_shares_are_done() {
         assert_eq!(ledger.coverage().unwrap().get(&table()) == Some(&Coverage::Restart(Restart::Stale)), !is_kept);
     }
 }
+
+fn exchange(ledger: &mut Ledger, partition: &str) {
+    let (chunk, partitions) = (ChunkRow::EXCHANGED, Some(vec![partition.to_owned()]));
+    ledger.put(ChunkRow { chunk, partitions, ..ChunkRow::unplanned(table(), Restart::Stale) });
+}
+
+/// For each job, in the order of its number: the partitions that it reads, or `*` for all.
+fn partitions_to_read(ledger: &Ledger) -> Vec<String> {
+    let mut jobs = ledger.jobs(&table()).unwrap();
+    jobs.sort_by_key(|job| job.row.chunk);
+    jobs.into_iter().map(|job| job.row.partitions.map_or("*".to_owned(), |names| names.join(" "))).collect()
+}
+
+#[test]
+fn an_exchanged_partition_is_read_again_in_the_covered_ranges_only() {
+    let covered = Coverage::Ranges(vec![Chunk { lower: None, upper: Some(Bound::of_integer(14)) }]);
+    let mut ledger = plan();
+    set(&mut ledger, 0, ChunkState::Done, None, 100);
+    set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
+    exchange(&mut ledger, "p0");
+    let mut planned = Ledger::new(ledger.to_copy_exchanged(&table()).unwrap());
+    for ledger in [&ledger, &planned] {
+        assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::after_exchange(Some(&covered), "p0"));
+    }
+    assert_eq!(partitions_to_read(&planned), ["p0", "p0", "*", "*"]);
+
+    // The next exchange comes before the first partition is complete.
+    set(&mut planned, 0, ChunkState::Done, None, 200);
+    set(&mut planned, 1, ChunkState::Copying, Some(12), 200);
+    exchange(&mut planned, "p1");
+    let mut planned = Ledger::new(planned.to_copy_exchanged(&table()).unwrap());
+    assert_eq!(partitions_to_read(&planned), ["p1", "p1", "*", "*", "p0 p1"]);
+    for chunk in [0, 1, 4] {
+        set(&mut planned, chunk, ChunkState::Done, None, 300);
+    }
+    assert_eq!(planned.coverage().unwrap()[&table()], covered);
+}
+
+#[test]
+fn an_exchange_reopens_a_finished_table_without_chunks() {
+    let mut ledger = Ledger::default();
+    exchange(&mut ledger, "p0");
+    assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::after_exchange(None, "p0"));
+    assert_eq!(partitions_to_read(&Ledger::new(ledger.to_copy_exchanged(&table()).unwrap())), ["p0"]);
+}

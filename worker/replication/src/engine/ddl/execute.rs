@@ -4,6 +4,7 @@
 //! The source table definitions change at once, in binlog order; the target changes when the committer runs the work.
 //! Nothing here waits, because these effects cannot be repeated.
 
+mod exchange;
 mod kept_rows;
 mod new_numbers;
 mod restarts;
@@ -139,7 +140,8 @@ impl DdlExecutor<'_> {
         let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
         // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
-        let restarts = self.restarts(plan, event, online.living_on());
+        let mut restarts = self.restarts(plan, event, online.living_on());
+        let exchange = self.narrow_to_partition(plan, event, &mut restarts);
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
         self.add_checks(to_check, &mut table_defs);
@@ -148,6 +150,9 @@ impl DdlExecutor<'_> {
             kept_rows::record(self.schemas, self.unfinished, plan, online.living_on(), transaction, &mut table_defs);
         }
         self.add_restarts(restarts, &mut table_defs);
+        if let Some(exchange) = exchange {
+            self.add_exchange(exchange, &mut table_defs);
+        }
         // Each stream stores only the definitions of its own tables.
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {

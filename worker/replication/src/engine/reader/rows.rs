@@ -332,7 +332,8 @@ impl RowsHandler<'_> {
         let (kept_old, kept_new) = (old.filter(|_| has_old), new.filter(|_| has_new));
         let undecided =
             (if_old.is_some() || if_new.is_some()).then(|| Box::new(Undecided { old: if_old, new: if_new }));
-        let safe = plan.admitted.is_replayed;
+        // The row may belong to an exchanged partition, and then be missing or stale in the target.
+        let safe = plan.admitted.is_replayed || self.unfinished.exchanged(&routed.source).is_some();
         // With `only`, the cascade runs but the parent row itself is not written.
         let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
         match (kept_old, kept_new) {

@@ -2,7 +2,10 @@
 //!
 //! A stream only takes coverage away, at a DDL. Ranges grow between its runs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_copy_plan::{
     Chunk,
@@ -33,10 +36,18 @@ impl UnfinishedTables {
 
     /// Which rows of the table replication maintains.
     pub(in crate::engine) fn held(&self, table: &TableName) -> HeldRows {
-        match self.tables.get(table) {
-            Some(Coverage::Restart(_)) => HeldRows::None,
-            Some(Coverage::Ranges(ranges)) if *ranges != [Chunk::ALL] => HeldRows::Some,
-            Some(Coverage::Ranges(_)) | None => HeldRows::All,
+        match self.tables.get(table).map(Coverage::ranges) {
+            Some(None) => HeldRows::None,
+            Some(Some(ranges)) if *ranges != [Chunk::ALL] => HeldRows::Some,
+            Some(Some(_)) | None => HeldRows::All,
+        }
+    }
+
+    /// The table's exchanged partitions that have yet to be copied again, if there are any.
+    pub(in crate::engine) fn exchanged(&self, table: &TableName) -> Option<&BTreeSet<String>> {
+        match self.tables.get(table)? {
+            Coverage::ExceptPartitions { partitions, .. } => Some(partitions),
+            Coverage::Restart(_) | Coverage::Ranges(_) => None,
         }
     }
 
@@ -46,7 +57,8 @@ impl UnfinishedTables {
         table: &TableName,
         table_defs: &TableDefs,
     ) -> Result<Option<Arc<Locator>>, Error> {
-        let (Some(Coverage::Ranges(ranges)), HeldRows::Some) = (self.tables.get(table), self.held(table)) else {
+        let (Some(ranges), HeldRows::Some) = (self.tables.get(table).and_then(Coverage::ranges), self.held(table))
+        else {
             return Ok(None);
         };
         if let Some((_, locator)) = self.locators.get(table).filter(|(version, _)| *version == table_defs.version()) {
@@ -61,6 +73,11 @@ impl UnfinishedTables {
 
     pub(in crate::engine) fn restart(&mut self, table: TableName, restart: Restart) {
         self.tables.insert(table, Coverage::Restart(restart));
+    }
+
+    pub(in crate::engine) fn exchange(&mut self, table: TableName, partition: &str) {
+        let coverage = Coverage::after_exchange(self.tables.get(&table), partition);
+        self.tables.insert(table, coverage);
     }
 
     /// Another stream has finished the table's copy.

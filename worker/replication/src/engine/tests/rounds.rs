@@ -54,8 +54,12 @@ fn effects(config: Config, start: Start, statements: &str) -> String {
     let error = script.run(&binlog(statements)).err();
     let error =
         error.map(|it| format!("{} {:?}", it.report.code, Vec::from_iter(it.tables.iter().map(|it| &it.table))));
-    let stored = script.engine.take_committed().table_defs;
-    let markers = stored.iter().filter_map(|it| Some(format!("{} {:?}", it.table.table, it.restarts_copy?)));
+    let mut stored = script.engine.take_committed().table_defs;
+    stored.sort_by_key(|it| (it.from_sequence_number, it.table.clone()));
+    let markers = stored.iter().filter_map(|it| {
+        let marker = it.restarts_copy.map(|restart| format!("{restart:?}")).or(it.exchanged_partition.clone())?;
+        Some(format!("{} {marker}", it.table.table))
+    });
     let rows = script
         .sql
         .iter()
@@ -100,7 +104,6 @@ fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
             ("RENAME TABLE stale TO u", "stale Empty, u Stale"),
             ("ALTER TABLE fresh RENAME TO u", "fresh Empty, u Empty"),
             ("RENAME TABLE fresh TO u, done TO fresh, u TO done", "done Empty, fresh Stale, u Empty"),
-            ("ALTER TABLE done EXCHANGE PARTITION p0 WITH TABLE fresh", "done Stale, fresh Stale"),
         ],
     );
 }
@@ -112,6 +115,29 @@ fn an_unsigned_key_restarts_a_copy_whose_ranges_end_at_a_negative_value() {
     let negative = Chunk { lower: None, upper: Some(Bound::of_integer(-1)) };
     start.unfinished.insert(name("t"), Coverage::Ranges(vec![negative]));
     assert_eq!(effects(config, start, "ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL"), "t Stale");
+}
+
+#[test]
+fn an_exchange_restarts_only_the_partition_and_the_other_table() {
+    let exchange = |table, other| format!("ALTER TABLE {table} EXCHANGE PARTITION P1 WITH TABLE {other}");
+    let then = |sql: &str| format!("{}; ALTER TABLE t {sql}", exchange("t", "fresh"));
+    let reorganize = |name| then(&format!("REORGANIZE PARTITION {name} INTO (PARTITION q VALUES LESS THAN (9))"));
+    check_all(
+        &config(SHAPE),
+        &[
+            (&exchange("t", "done"), "done Stale, t p1"),
+            (&exchange("fresh", "done"), "done Stale, fresh Stale"),
+            // The UPDATE is written in safe mode.
+            (&(exchange("done", "fresh") + "; move done"), "done p1, fresh Stale, DELETE done, REPLAC done"),
+            (&then("DROP PARTITION p1"), "fresh Stale, t p1"),
+            (&reorganize("p10"), "fresh Stale, t p1"),
+            (&reorganize("`p1`"), "fresh Stale, t p1, t Stale"),
+            (&then("COALESCE PARTITION 1"), "fresh Stale, t p1, t Stale"),
+            (&then("RENAME TO u"), "fresh Stale, t p1, t Empty, u Stale"),
+        ],
+    );
+    let checks_foreign_keys = Config { parent_keys: true, ..config(SHAPE) };
+    check_all(&checks_foreign_keys, &[(&exchange("t", "done"), "done Stale, t Stale")]);
 }
 
 #[test]

@@ -22,6 +22,9 @@ use crate::{
     },
 };
 
+/// Separates the names in `src_partitions`. No identifier may contain it.
+const SEPARATOR: &str = "\0";
+
 /// Writes a chunk's row, whole.
 pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
@@ -30,7 +33,7 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
          row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided, \
-         is_replicated) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+         is_replicated, src_partitions) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::CHUNK),
         target.key(),
         literal(&chunk.table.schema),
@@ -49,7 +52,8 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
         literal_or_null(position.map(|_| chunk.server.as_str())),
         chunk.n_duplicates,
         chunk.has_collided,
-        chunk.is_replicated
+        chunk.is_replicated,
+        literal_or_null(chunk.partitions.as_ref().map(|names| names.join(SEPARATOR)).as_deref())
     ))
 }
 
@@ -67,6 +71,24 @@ pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
 /// Replaces the chunks of a table, so that its copy begins again.
 pub fn restart(target: &FenceTarget, table: &TableName, restart: Restart) -> [SqlWrite; 2] {
     [remove(target, table), put(target, &ChunkRow::unplanned(table.clone(), restart))]
+}
+
+/// Adds `partition` to the table's [`ChunkRow::EXCHANGED`] marker, and leaves its chunks as they are.
+pub fn exchange(target: &FenceTarget, table: &TableName, partition: &str) -> SqlWrite {
+    SqlWrite::new(format!(
+        "INSERT INTO {} (task, source, src_schema, src_table, chunk, epoch, state, duplicate_count, has_collided, \
+         is_replicated, src_partitions) VALUES ({}, {}, {}, {}, {}, {}, 0, FALSE, FALSE, {partition}) \
+         ON DUPLICATE KEY UPDATE src_partitions = CONCAT_WS({}, src_partitions, {partition})",
+        target.table(tables::CHUNK),
+        target.key(),
+        literal(&table.schema),
+        literal(&table.table),
+        ChunkRow::EXCHANGED,
+        target.epoch,
+        literal(ChunkState::Copying.as_str()),
+        literal(SEPARATOR),
+        partition = literal(partition)
+    ))
 }
 
 /// All chunks of the subtask, by table and number.
@@ -92,6 +114,10 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
             let file: Option<String> = column(row, TABLE, 12, "snap_file")?;
             let offset: Option<u64> = column(row, TABLE, 13, "snap_off")?;
             let set = gtid(column(row, TABLE, 14, "snap_gtid")?, target.source_flavor, TABLE)?;
+            // A master may read the table before a worker has added this column.
+            let partitions: Option<String> =
+                if row.len() > 19 { column(row, TABLE, 19, "src_partitions")? } else { None };
+            let split = |names: String| Vec::from_iter(names.split_terminator(SEPARATOR).map(str::to_owned));
             Ok(ChunkRow {
                 table: TableName::new(
                     column::<String>(row, TABLE, 2, "src_schema")?,
@@ -109,6 +135,7 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
                 n_duplicates: column(row, TABLE, 16, "duplicate_count")?,
                 has_collided: column(row, TABLE, 17, "has_collided")?,
                 is_replicated: column(row, TABLE, 18, "is_replicated")?,
+                partitions: partitions.map(split),
                 snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
                 server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
             })

@@ -57,13 +57,13 @@ impl Parser<'_> {
 
     fn exchange(&mut self) -> Result<P, Error> {
         self.at += 2;
-        self.name()?;
+        let partition = self.name()?;
         if !self.take(&["WITH", "TABLE"]) {
             return self.expected("WITH TABLE");
         }
         let with = self.table(TableRole::ExchangePartner)?;
         self.skip_to_end()?;
-        Ok(P::Exchange { with })
+        Ok(P::Exchange { partition, with })
     }
 
     /// Counts the comma-separated items at parenthesis level `depth`, up to the end of the statement.

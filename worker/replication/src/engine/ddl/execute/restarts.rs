@@ -26,7 +26,7 @@ use crate::{
     tables::catalog::is_replicated,
 };
 
-type Restarts = BTreeMap<TableName, Restart>;
+pub(super) type Restarts = BTreeMap<TableName, Restart>;
 
 impl DdlExecutor<'_> {
     /// The markers that the DDL causes. Call it before the DDL is applied to the table definitions. `living_on`: tables
@@ -45,7 +45,7 @@ impl DdlExecutor<'_> {
         let marker = |found: &Restarts, table: &TableName| {
             found.get(table).copied().or(unfinished.get(table).map(|coverage| match coverage {
                 Coverage::Restart(restart) => *restart,
-                Coverage::Ranges(_) => Restart::Stale,
+                Coverage::Ranges(_) | Coverage::ExceptPartitions { .. } => Restart::Stale,
             }))
         };
         if event.parsed.is_err() {
@@ -75,10 +75,11 @@ impl DdlExecutor<'_> {
                 }
                 (Some(table), ..) => {
                     let after = trial.table(&table).filter(|_| !trial.found().doubts.contains_key(&table));
-                    if !before
-                        .zip(after)
-                        .is_some_and(|(before, after)| self.keeps_ranges(piece, &table, &before, after))
-                    {
+                    let keeps = |(before, after): (Table, &Table)| {
+                        self.keeps_ranges(piece, &table, &before, after)
+                            && !self.may_move_exchanged_rows(piece, &table, &before)
+                    };
+                    if !before.zip(after).is_some_and(keeps) {
                         found.extend(marker(&found, &table).map(|restart| (table, restart)));
                     }
                 }
@@ -89,7 +90,8 @@ impl DdlExecutor<'_> {
                 // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones must still be deleted,
                 // and so must those of a shard that was being overwritten.
                 let is_outdated = |it: &Coverage| {
-                    *it == Coverage::Restart(Restart::Stale) || self.unfinished.held(&table) == HeldRows::All
+                    matches!(it, Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. })
+                        || self.unfinished.held(&table) == HeldRows::All
                 };
                 let is_stale =
                     unfinished.get(&table).is_some_and(is_outdated) && !self.schemas.is_dropped(&table, &plan.parts);
@@ -122,16 +124,13 @@ impl DdlExecutor<'_> {
         !self.unfinished.tables().is_empty() && !self.cursor.numbering.was_committed(self.cursor.number())
     }
 
-    fn is_own(&self, table: &TableName) -> bool {
+    pub(super) fn is_own(&self, table: &TableName) -> bool {
         is_replicated(self.config, table) && self.detached.applies(table, self.cursor.number())
     }
 
     /// Whether the piece has the same effect on the rows of a range, whichever other rows the table has.
     fn keeps_ranges(&self, piece: &Piece, table: &TableName, before: &Table, after: &Table) -> bool {
-        let ranges = match self.unfinished.tables().get(table) {
-            Some(Coverage::Ranges(ranges)) => ranges.as_slice(),
-            Some(Coverage::Restart(_)) | None => &[],
-        };
+        let ranges = self.unfinished.tables().get(table).and_then(Coverage::ranges).unwrap_or_default();
         let mut key = ChunkKey::of(before).into_iter().flat_map(|key| key.columns).map(|at| &before.columns[at].name);
         keeps_coverage(before, after, ranges)
             && can_locate(before) == can_locate(after)
