@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version, gate::Gate};
 
-use super::{SHORT, next_round, servers, start, until};
+use super::{N_ROWS, SHORT, next_round, servers, start, until};
 
 const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
 
@@ -17,7 +17,8 @@ async fn exchanged_after_the_view(kind: ServerKind) -> Result<()> {
     let run = start(&mut pair, 0, "threads: 1", "").await?;
     until(&pair, &run, "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await?;
     pair.on_source(&["ALTER TABLE app.events EXCHANGE PARTITION p0 WITH TABLE app.spare"]).await?;
-    ensure!(pair.target.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'done'").await? == 0);
+    let done = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 'events' AND state = 'done'";
+    ensure!(pair.target.number(done).await? == 0, "the exchange came too late");
     gate.open().await?;
     pair.settle_same(&run, &["app"]).await
 }
@@ -72,4 +73,21 @@ async fn only_the_exchanged_partition_is_copied_again() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn only_the_exchanged_partition_is_copied_again_into_tidb() -> Result<()> {
     Box::pin(exchanged_every_night(ServerKind::MariaDb, Version::TIDB)).await
+}
+
+#[tokio::test]
+async fn a_table_that_gets_a_trash_name_is_given_up_until_it_returns() -> Result<()> {
+    const ONLINE: &str = "online-ddl: true";
+    let tables = [("a", COLUMNS, "n, 0"), ("logs", COLUMNS, "n, 1")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), ONLINE).await?;
+    next_round(&pair, &run).await?;
+    pair.on_source(&["RENAME TABLE app.logs TO app._logs_old"]).await?;
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, ONLINE).await?;
+    pair.settle(&run).await?;
+    ensure!(pair.target.number("SELECT COUNT(*) FROM app.logs").await? == 0);
+    pair.on_source(&["RENAME TABLE app._logs_old TO app.logs"]).await?;
+    until(&pair, &run, &format!("SELECT COUNT(*) = {N_ROWS} FROM app.logs")).await?;
+    pair.same(&["app"]).await
 }

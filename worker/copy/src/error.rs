@@ -243,7 +243,9 @@ impl Coded for Error {
                 ..READ
             },
             Self::Missing { .. } => {
-                Code { workaround: "Grant SELECT on it, or remove it from `block-allow-list`.", ..READ }
+                let workaround = "Grant SELECT on it, or remove it from `block-allow-list`. If an online schema change \
+                                  of it was abandoned, drop the ghost table.";
+                Code { workaround, ..READ }
             }
             Self::DumpDirectory(error) => error.code(),
             Self::Engine(error) => error.code(),

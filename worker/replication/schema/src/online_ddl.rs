@@ -52,6 +52,8 @@ pub struct Rewritten {
     pub problem: Option<(TableName, SwapProblem)>,
     /// Real tables that still exist: `pieces` drop them only to invalidate their tracked definitions.
     pub living_on: Vec<TableName>,
+    /// Real tables that take over a target table whose copy was given up. They have to be copied again.
+    pub incomplete: Vec<TableName>,
     /// If set, the result is invalid: the caller must look up this table's definitions and rewrite the statement again.
     pub needs: Option<TableName>,
 }
@@ -103,7 +105,9 @@ impl Rewriter<'_> {
                 self.put(table, ToolTable::Ghost(Ghost { statements: vec![statement], dropped: None }));
             }
             // The target misses this DDL on the renamed real table, so renaming it back is no longer harmless.
-            (_, Some(ToolTable::Original { of, .. })) => self.put(table, ToolTable::Original { of, is_changed: true }),
+            (_, Some(ToolTable::Original { of, is_incomplete, .. })) => {
+                self.put(table, ToolTable::Original { of, is_changed: true, is_incomplete })
+            }
             (StatementKind::CreateTable | StatementKind::TruncateTable, _) => {}
             // An empty list means that the ghost's earlier DDL is unknown or outdated, so saving more is useless.
             (_, Some(ToolTable::Ghost(mut ghost))) if !ghost.statements.is_empty() => {
@@ -142,9 +146,14 @@ impl Rewriter<'_> {
         if !self.is_tools(from) {
             // `t TO _t_del`: the target keeps `t` until it is clear what replaces it.
             if self.block_allow.allows_table(from) {
-                self.put(to, ToolTable::Original { of: from.clone(), is_changed: false });
+                self.put(to, ToolTable::Original { of: from.clone(), is_changed: false, is_incomplete: false });
             }
             return Ok(());
+        }
+        // The target table that `to` gets is that of `from`, or the one that was kept under the name `to`.
+        let is_incomplete = |(name, known): (TableName, ToolTable)| matches!(known, ToolTable::Original { of, is_incomplete: true, .. } if name == *from || of == *to);
+        if !self.is_tools(to) && self.all().into_iter().any(is_incomplete) {
+            self.result.incomplete.push(to.clone());
         }
         let known = self.get(from);
         if known.is_some() {
@@ -155,9 +164,9 @@ impl Rewriter<'_> {
             Some(known) if self.is_tools(to) => self.put(to, known),
             None if self.is_tools(to) => {}
             // `_t_del TO t`, unchanged: the tool has backed out, and the target still has `t`.
-            Some(ToolTable::Original { of, is_changed: false }) if of == *to => {}
+            Some(ToolTable::Original { of, is_changed: false, .. }) if of == *to => {}
             // `_t_del TO u`: the two renames amount to an ordinary `t TO u`.
-            Some(ToolTable::Original { of, is_changed: false }) => {
+            Some(ToolTable::Original { of, is_changed: false, .. }) => {
                 self.drop_if_kept(to)?;
                 self.emit(&format!("RENAME TABLE {of} TO {to}"))?;
             }

@@ -16,6 +16,9 @@ pub enum ToolTable {
         of: TableName,
         /// DDL or row events changed the table under its new name, and were not applied to the target.
         is_changed: bool,
+        /// Its copy was given up under the new name, so the target lacks rows of it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_incomplete: bool,
     },
     /// An original table whose former name now belongs to another table.
     Replaced,

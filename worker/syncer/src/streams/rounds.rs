@@ -5,6 +5,7 @@
 //! Nothing here is stored: after a crash the stream simply opens with the ranges that are committed.
 
 mod patience;
+mod renamed_away;
 mod task;
 
 use std::{
@@ -373,10 +374,12 @@ async fn close_at_view(
         return Err(EarlyEnd::End(UnitEnd::Fenced));
     };
     idle_row::store_point(&streams.ownership, first, point.clone()).await?;
+    let number = point.number;
     if let Some(shown) = streams.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
         shown.close_at(point);
     }
     tables.retain(|table| streams.core.stream_of(table) == Some(stream));
+    Box::pin(renamed_away::give_up(streams, &tables, number)).await?;
     if stream != StreamId::MAIN {
         streams.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
     }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use dm_ddl::statement::TableRole;
-use dm_fence::{Existence, SequenceNumber};
+use dm_fence::{Existence, Restart, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
 use dm_schema::{StoredTableDef, changed_tables::FreedNames, is_schema, table_defs::Runs};
 
@@ -141,6 +141,9 @@ impl DdlExecutor<'_> {
         // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
         let mut restarts = self.restarts(plan, event, online.living_on());
+        if !self.cursor.numbering.was_committed(transaction) {
+            restarts.extend(online.incomplete().iter().map(|table| (table.clone(), Restart::Stale)));
+        }
         let exchange = self.narrow_to_partition(plan, event, &mut restarts);
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));

@@ -48,6 +48,11 @@ impl OnlineChange {
     pub(in crate::engine) fn living_on(&self) -> &[TableName] {
         &self.rewritten.living_on
     }
+
+    /// The real tables that have to be copied again ([`Rewritten::incomplete`]).
+    pub(in crate::engine) fn incomplete(&self) -> &[TableName] {
+        &self.rewritten.incomplete
+    }
 }
 
 /// Follows the tables of gh-ost and similar tools, and replaces their cut-over with DDL on the real table.
@@ -155,8 +160,8 @@ impl OnlineDdl {
         let known = match schemas.table_defs.tool_tables().get(table) {
             // The real table gets rows while it is named `_t_del`. The target misses them, so renaming it back is no
             // longer harmless.
-            Some(ToolTable::Original { of, is_changed: false }) => {
-                ToolTable::Original { of: of.clone(), is_changed: true }
+            Some(ToolTable::Original { of, is_changed: false, is_incomplete }) => {
+                ToolTable::Original { of: of.clone(), is_changed: true, is_incomplete: *is_incomplete }
             }
             // The task began after the ghost was created.
             None if self.config.block_allow.allows_schema(&table.schema)

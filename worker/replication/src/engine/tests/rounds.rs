@@ -1,10 +1,10 @@
 //! A stream beside an unfinished copy: which DDL restarts a table, cascades, stops at a view, and deferred indexes.
 
 use dm_copy_plan::{Chunk, bound::Bound, coverage::Coverage, position::SnapshotPosition};
-use dm_fence::{Restart, SequenceNumber};
+use dm_fence::{Existence, Restart, SequenceNumber};
 use dm_model::{BinlogPosition, Location};
 use dm_rules::online_ddl::OnlineDdl;
-use dm_schema::StoredTableDef;
+use dm_schema::{StoredTableDef, tool_table::ToolTable};
 
 use super::*;
 use crate::engine::testbed::FILE;
@@ -138,6 +138,28 @@ fn an_exchange_restarts_only_the_partition_and_the_other_table() {
     );
     let checks_foreign_keys = Config { parent_keys: true, ..config(SHAPE) };
     check_all(&checks_foreign_keys, &[(&exchange("t", "done"), "done Stale, t Stale")]);
+}
+
+#[test]
+fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up() {
+    let config = Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
+    for (is_incomplete, sql, wanted) in [
+        (false, "RENAME TABLE _done_old TO done", ""),
+        (true, "RENAME TABLE _done_old TO done; move done", "done Stale"),
+        (true, "RENAME TABLE _done_old TO _done_del; RENAME TABLE _done_del TO u", "u Stale"),
+        (
+            true,
+            "CREATE TABLE _done_gho LIKE done; ALTER TABLE _done_gho ADD KEY k (v); RENAME TABLE _done_gho TO done",
+            "done Stale",
+        ),
+        (true, "CREATE TABLE done LIKE t; move done", "UPDATE done"),
+    ] {
+        let mut start = during_copy(&config);
+        let tool_table = Some(ToolTable::Original { of: name("done"), is_changed: false, is_incomplete });
+        let trash = StoredTableDef::without_table_def(name("_done_old"), SequenceNumber(0), Existence::Exists);
+        start.table_defs.push(StoredTableDef { tool_table, ..trash });
+        assert_eq!(effects(config.clone(), start, sql), wanted, "{sql}");
+    }
 }
 
 #[test]
