@@ -21,7 +21,7 @@ const TEXTS: &str = r"''|' '|'a'|'A'|'a '|'a\t'|'a\0'|'a b'|'á'|'ä'|'ae'|'B'|'
 const BYTES: &str = "''|x'00'|x'0000'|' '|'a'|'a '|'A'|x'6100'|'9'|'10'|x'7f'|x'80'|x'ff'|x'ffff'";
 const NUMBERS: &str =
     "-9223372036854775808|-10|-9|-0.5|0|0.01|1|9|10|255|9223372036854775807|18446744073709551614|18446744073709551615";
-const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 00:00:01'|'2020-00-00'|'2020-02-00'|'2020-02-29'|'2020-02-29 00:00:00.01'|'2038-01-19 03:14:07'";
+const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 00:00:01'|'2020-00-00'|'2020-02-00'|'2020-02-29'|'2020-02-29 00:00:00.01'|'2020-02-30'|'2020-03-01'|'2038-01-19 03:14:07'";
 const TIMES: &str =
     "'-838:59:59'|'-10:00:00'|'-09:00:00'|'-00:00:00.5'|0|'00:00:00.5'|'23:00:00'|'99:00:00'|'100:00:00'";
 
@@ -97,8 +97,8 @@ async fn a_binlog_row_of_mysql_is_placed_in_the_chunk_that_selects_it() -> Resul
 async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
     let server = Server::start(kind, ServerOptions::default()).await?;
     let mut root = server.root().await?;
-    root.query_drop("SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00'; CREATE DATABASE s CHARSET utf8mb4")
-        .await?;
+    root.query_drop("SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'").await?;
+    root.query_drop("CREATE DATABASE s CHARSET utf8mb4").await?;
     let mut reader = Connector::new(&server.config(), Purpose::SourceRead).connect().await?;
     let mut failures = Vec::new();
     for (types, rows) in keys(flavor) {

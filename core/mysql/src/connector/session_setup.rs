@@ -104,7 +104,9 @@ pub(crate) fn statements(
         let sql_mode = match purpose {
             Purpose::Applier => WRITING_SQL_MODE,
             Purpose::TargetWrite => MAKING_SQL_MODE,
-            Purpose::Check | Purpose::SourceRead | Purpose::Replication => "",
+            // A key such as `2024-02-30` can be the bound of a chunk. MySQL would refuse the comparison (error 1525).
+            Purpose::SourceRead => "ALLOW_INVALID_DATES",
+            Purpose::Check | Purpose::Replication => "",
         };
         set("sql_mode", text::literal(sql_mode));
         set("autocommit", "1".to_owned());
