@@ -25,7 +25,7 @@ const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 00:00:01'|'2020-00-00
 const TIMES: &str =
     "'-838:59:59'|'-10:00:00'|'-09:00:00'|'-00:00:00.5'|0|'00:00:00.5'|'23:00:00'|'99:00:00'|'100:00:00'";
 
-/// Column types, and the rows separated by `|`.
+/// Column types, and the rows separated by `|`. What follows a `#` belongs to the key part.
 fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
     let mut single = vec![
         ("TINYINT|INT ZEROFILL|BIGINT|BIGINT UNSIGNED|DECIMAL(30,2)|DECIMAL(8,2) ZEROFILL|BIT(64)|BIT(5)", NUMBERS),
@@ -40,7 +40,8 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
             "VARCHAR(9) CHARSET latin1|VARCHAR(9) CHARSET cp1251|VARCHAR(9) CHARSET ascii",
             "''|'a'|'?'|'z'|x'81'|x'98'|x'ff'",
         ),
-        ("VARCHAR(9)|CHAR(9)", TEXTS),
+        ("VARCHAR(9)|CHAR(9)|VARCHAR(9)#(1)|TEXT#(2)|TEXT COLLATE utf8mb4_czech_ci#(1)|TEXT CHARSET gbk#(2)", TEXTS),
+        ("VARBINARY(20)#(1)|BLOB#(2)", BYTES),
     ];
     let mut collations = vec!["utf8mb4_bin", "utf8mb4_czech_ci", "utf8mb3_general_ci", "latin1_german2_ci"];
     collations.extend([
@@ -79,8 +80,19 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
             n % 11
         )
     };
-    let types = ["INT", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"].map(String::from).to_vec();
-    keys.push((types, (0..30).map(row).collect::<Vec<_>>().join("|")));
+    for types in [
+        ["INT", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"],
+        ["INT", "VARCHAR(9)# DESC", "DATE# DESC", "DECIMAL(4,1)"],
+        ["INT# DESC", "VARCHAR(9)", "DATE", "DECIMAL(4,1)# DESC"],
+        ["ENUM('z','a')", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"],
+        ["SET('z','a')# DESC", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"],
+        ["INT", "TEXT#(1)", "DATE", "DECIMAL(4,1)"],
+    ] {
+        keys.push((types.map(String::from).to_vec(), (0..30).map(row).collect::<Vec<_>>().join("|")));
+    }
+    let numbered = TEXTS.split('|').zip(0..).map(|(text, n)| format!("{text},{n}"));
+    let types = ["TEXT COLLATE utf8mb4_bin#(1)", "INT"].map(String::from).to_vec();
+    keys.push((types, numbered.collect::<Vec<_>>().join("|")));
     keys
 }
 
@@ -102,8 +114,10 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
     let mut reader = Connector::new(&server.config(), Purpose::SourceRead).connect().await?;
     let mut failures = Vec::new();
     for (types, rows) in keys(flavor) {
-        let columns: Vec<_> = types.iter().enumerate().map(|(at, it)| format!("k{at} {it} NOT NULL")).collect();
-        let key: Vec<_> = (0..types.len()).map(|at| format!("k{at}")).collect();
+        let parts =
+            Vec::from_iter(types.iter().map(|text| text.split_once('#').unwrap_or((text.as_str(), ""))).enumerate());
+        let columns: Vec<_> = parts.iter().map(|(at, (data_type, _))| format!("k{at} {data_type} NOT NULL")).collect();
+        let key: Vec<_> = parts.iter().map(|(at, (_, suffix))| format!("k{at}{suffix}")).collect();
         let rows: Vec<_> = rows.split('|').enumerate().map(|(n, row)| format!("({n},{row})")).collect();
         let [columns, key, rows] = [columns, key, rows].map(|it| it.join(","));
         root.query_drop("DROP TABLE IF EXISTS s.t").await?;
@@ -155,7 +169,7 @@ async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
 async fn select(conn: &mut Conn, dump: &TableDump, chunk: &Chunk) -> Result<Vec<(i64, Bound)>> {
     let with_key = |row: &Row| {
         let values: Vec<Option<Vec<u8>>> = (0..row.len()).map(|at| row.get(at)).collect();
-        let key = dump.key_of(&values.iter().map(Option::as_deref).collect::<Vec<_>>())?;
+        let key = dump.key_of(&values.iter().map(Option::as_deref).collect::<Vec<_>>(), chunk)?;
         row.get(0).zip(key).context("no key")
     };
     conn.query(dump.select(chunk, None)).await?.iter().map(with_key).collect()

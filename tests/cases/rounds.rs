@@ -176,6 +176,58 @@ async fn moving_keys_cascades_and_xa_into_tidb() -> Result<()> {
     Box::pin(keys_and_cascades(ServerKind::MySql, Version::TIDB, false)).await
 }
 
+async fn unusual_keys(kind: ServerKind) -> Result<()> {
+    let tables = [
+        ("by_url", "url TEXT, u INT UNIQUE, PRIMARY KEY (url(191))", "REPEAT(MD5(n), 7), n"),
+        ("mixed", "kind ENUM('z','a'), id INT, u INT UNIQUE, PRIMARY KEY (kind, id DESC)", "1 + n % 2, n, n"),
+    ];
+    let mut pair = servers(kind, kind, true, &tables).await?;
+    let statements = [
+        "UPDATE by_url SET url = REPEAT(MD5(-?), 7) WHERE u = ?",
+        "UPDATE by_url SET url = CONCAT(url, 'x') WHERE u = ?",
+        "DELETE FROM by_url WHERE u = @; INSERT INTO by_url VALUES (MD5(?), @)",
+        "UPDATE mixed SET kind = 1 + ? % 2, id = ? WHERE u = ?",
+        "DELETE FROM mixed WHERE u = @; INSERT INTO mixed VALUES (1 + ? % 2, -?, @)",
+    ];
+    let run = Box::pin(copy_under_writes(&mut pair, "", &statements)).await?;
+    let n_views =
+        "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 'by_url'";
+    ensure!(pair.target.number(n_views).await? > 1, "{:?}", run.view());
+    pair.same(&["app"]).await
+}
+
+#[tokio::test]
+async fn keys_with_a_prefix_or_mixed_directions_in_mariadb() -> Result<()> {
+    Box::pin(unusual_keys(ServerKind::MariaDb)).await
+}
+
+#[tokio::test]
+async fn keys_with_a_prefix_or_mixed_directions_in_mysql() -> Result<()> {
+    Box::pin(unusual_keys(ServerKind::MySql)).await
+}
+
+/// Rows that the copy never has to read cannot keep it from ending, however fast they are inserted.
+#[tokio::test]
+async fn replication_takes_over_the_ends_at_which_a_table_grows() -> Result<()> {
+    for (key, n_ends) in [("id", 1), ("kind, id", 2)] {
+        let columns = format!("kind ENUM('z','a'), id INT, PRIMARY KEY ({key})");
+        let tables = [("t", columns.as_str(), "1 + n % 2, n")];
+        let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+        let run = start(&mut pair, 10, &format!("{SHORT}, threads: 1"), "").await?;
+        let gaps = "FROM dm_meta.dm_snapshot_chunk WHERE state = 'done' AND last_key IS NULL";
+        until(&pair, &run, &format!("SELECT COUNT(*) >= {n_ends} {gaps}")).await?;
+        pair.on_source(&[&format!("INSERT INTO app.t SELECT kind, id + {N_ROWS} FROM app.t")]).await?;
+        until(&pair, &run, &format!("SELECT COUNT(*) = {N_ROWS} FROM app.t WHERE id > {N_ROWS}")).await?;
+        run.drain().await?;
+        let run = start(&mut pair, 0, SHORT, "").await?;
+        pair.settle_same(&run, &["app"]).await?;
+        let n_copied =
+            pair.target.number("SELECT CAST(SUM(row_count) AS UNSIGNED) FROM dm_meta.dm_snapshot_chunk").await?;
+        ensure!(n_copied == u64::from(N_ROWS), "({key}): the copy has read {n_copied} rows");
+    }
+    Ok(())
+}
+
 async fn shards() -> Result<Pair> {
     const COLUMNS: &str = "id CHAR(32) PRIMARY KEY, v INT";
     servers(

@@ -20,6 +20,8 @@ mod resume;
 mod shards;
 #[path = "snapshot/speed.rs"]
 mod speed;
+#[path = "snapshot/splitting.rs"]
+mod splitting;
 #[path = "snapshot/target_tables.rs"]
 mod target_tables;
 #[path = "snapshot/writers.rs"]

@@ -81,8 +81,13 @@ impl Limiter {
 
     /// How many rows of this size to handle between two waits, so that the rate stays even; `None` without a limit.
     pub fn batch_rows(&self, row_bytes: u64) -> Option<u64> {
+        self.rows_per_second(row_bytes).map(|rate| rate.div_ceil(BATCHES_PER_SECOND))
+    }
+
+    /// How many rows of this size the limits allow per second; `None` without a limit.
+    pub fn rows_per_second(&self, row_bytes: u64) -> Option<u64> {
         let rate = self.with_state(|it, _| stricter(it.rows.rate(), it.bytes.rate().div_ceil(row_bytes.max(1))));
-        (rate > 0).then(|| rate.div_ceil(BATCHES_PER_SECOND))
+        (rate > 0).then_some(rate)
     }
 
     /// Suspends the limits or restores them. A cutover suspends those of validation.

@@ -62,7 +62,9 @@ async fn reads_at_most_what_is_left(kind: ServerKind) -> Result<()> {
         (Kind::Coupled, "threads: 2, rows: 8000"),
     ] {
         let share = share_of_the_successor(&mut whole, key, 120_000, dump).await?;
-        ensure!(share <= 0.6, "{key:?}: {share}");
+        // The search for the bounds of a text key reads the remaining rows a second time.
+        let n_reads = if key == Kind::Collated { 2.0 } else { 1.0 };
+        ensure!(share <= 0.6 * n_reads, "{key:?}: {share}");
     }
     // Without a key there is no order in which the copy could continue. So the table is emptied and read again. This is
     // possible because no other source writes to it.

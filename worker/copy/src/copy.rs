@@ -12,6 +12,7 @@
 mod ddl_guard;
 mod duplicates;
 mod jobs;
+mod lazy_split;
 mod segments;
 mod shared_scan;
 
@@ -49,7 +50,8 @@ use tokio::sync::mpsc;
 use tracing::{debug, info};
 
 pub(super) use self::{
-    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, segments::SegmentQueue, shared_scan::SharedScans,
+    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, lazy_split::LazySplit, segments::SegmentQueue,
+    shared_scan::SharedScans,
 };
 use self::{jobs::Next, small_chunks::SmallChunks};
 use crate::{
@@ -83,6 +85,8 @@ pub(super) struct TableCopy {
     pub(super) prerequisites: Vec<TableName>,
     /// Set if the table needs one view: the [group](dm_copy_plan::order::CopyOrder::group) that shares it.
     pub(super) one_view: Option<TableName>,
+    /// Set if the table is split while it is copied.
+    pub(super) split: Option<LazySplit>,
 }
 
 /// What all pairs of connections of a round share.
@@ -182,6 +186,18 @@ pub(super) async fn pair(round: Arc<CopyRound>, reader: Conn, mut writer: Writer
         let next = if reader.is_some() { round.jobs.next(&round) } else { Next::End };
         let (job, table) = match next {
             Next::Job(job, table) => (*job, table),
+            Next::Split(mut job, table, split) => {
+                let conn = reader.as_mut().expect("invariant: a pair without a reader takes no job");
+                let rest = Box::pin(split.cut(&round, &mut job, conn, &mut writer)).await;
+                match rest {
+                    Ok(rest) => round.jobs.end_split(rest),
+                    Err(end) => {
+                        round.jobs.end_split(None);
+                        break end;
+                    }
+                }
+                (*job, table)
+            }
             Next::End => {
                 reader = None;
                 break small.finish(&mut writer).await;
@@ -314,7 +330,7 @@ async fn read_page(
         }
         let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
         if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
-            let key = table.copy.key_of(&values).map_err(failed)?.filter(|_| table.one_view.is_none());
+            let key = pages.key_of(&values).map_err(failed)?.filter(|_| table.one_view.is_none());
             let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
             let is_expired = key.is_some() && round.jobs.is_expired();
             let batch = std::mem::take(&mut open).finish(key, false);

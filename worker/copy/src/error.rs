@@ -103,12 +103,6 @@ pub enum Error {
         #[source]
         source: dm_copy_plan::Error,
     },
-    #[error("{table} cannot be split into chunks")]
-    Plan {
-        table: TableName,
-        #[source]
-        source: dm_copy_plan::Error,
-    },
     #[error(transparent)]
     DumpDirectory(#[from] dm_dump::Error),
     #[error(transparent)]
@@ -203,7 +197,6 @@ impl Error {
             | Self::Route(_)
             | Self::IgnoredColumns(_)
             | Self::Mapping { .. }
-            | Self::Plan { .. }
             | Self::Engine(_)
             | Self::Triggers(_)
             | Self::CannotEmpty { .. }
@@ -231,9 +224,7 @@ impl Coded for Error {
             Self::Route(error) => error.code(),
             Self::Load(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
-            Self::TableDef { .. } | Self::Plan { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => {
-                READ
-            }
+            Self::TableDef { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => READ,
             Self::SeveralPositions => Code { workaround: COPY_AGAIN, ..CANNOT_EMPTY },
             Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,

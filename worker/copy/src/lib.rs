@@ -37,8 +37,7 @@ use std::{
 };
 
 use dm_config::task::TaskMode;
-use dm_copy_plan::{Chunk, ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
-use dm_ddl::table::Table;
+use dm_copy_plan::{ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
 use dm_fence::ProgressRow;
 use dm_model::{
     TableName,
@@ -120,8 +119,6 @@ pub struct Round<'a> {
     dropped: BTreeSet<TableName>,
     /// Tables in whose tracked definition replication would not find the chunk key.
     untracked: BTreeSet<TableName>,
-    /// The chunks that were determined before the view, each list with its table definition.
-    splits: BTreeMap<TableName, (Table, Vec<Chunk>)>,
     order: CopyOrder,
     incidents: Incidents,
     /// Tables that have changed in the source while they were read.
@@ -221,7 +218,6 @@ impl<'a> Round<'a> {
             prefilled: BTreeSet::new(),
             dropped: BTreeSet::new(),
             untracked: BTreeSet::new(),
-            splits: BTreeMap::new(),
             order: CopyOrder::default(),
             incidents: Incidents::new(),
             changed: BTreeSet::new(),

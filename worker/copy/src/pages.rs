@@ -2,7 +2,7 @@
 //!
 //! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
 //! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
-//! [seekable](dm_copy_plan::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
+//! [seekable](Copy::is_seekable) key keeps one statement for the chunk, and waits between rows.
 
 use dm_copy_plan::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_ddl::Condition;
@@ -26,36 +26,36 @@ pub(super) enum AfterRow {
 
 /// How a table is read, for the direct copy or for a dump.
 pub(super) trait ChunkQuery: Sync {
-    fn is_seekable(&self) -> bool;
+    fn can_seek(&self, chunk: &Chunk) -> bool;
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8>;
-    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error>;
+    fn row_key(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error>;
 }
 
 impl ChunkQuery for Copy {
-    fn is_seekable(&self) -> bool {
-        self.key().is_some_and(|key| key.is_seekable)
+    fn can_seek(&self, chunk: &Chunk) -> bool {
+        self.is_seekable(chunk)
     }
 
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         self.select(chunk, filter, true)
     }
 
-    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
-        self.key_of(values)
+    fn row_key(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
+        self.key_of(values, chunk)
     }
 }
 
 impl ChunkQuery for TableDump {
-    fn is_seekable(&self) -> bool {
-        self.key().is_some_and(|key| key.is_seekable)
+    fn can_seek(&self, chunk: &Chunk) -> bool {
+        self.is_seekable(chunk)
     }
 
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         self.select(chunk, filter)
     }
 
-    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
-        self.key_of(values)
+    fn row_key(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
+        self.key_of(values, chunk)
     }
 }
 
@@ -91,7 +91,7 @@ impl<'a> Pages<'a> {
             return None;
         }
         self.pacer.rest().await;
-        let is_seekable = self.query.is_seekable();
+        let is_seekable = self.query.can_seek(&self.rest);
         let limit = is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS));
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
@@ -108,7 +108,7 @@ impl<'a> Pages<'a> {
         if self.n_rows < self.max_rows && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2) {
             return Ok(AfterRow::Continue);
         }
-        let Some(key) = self.query.row_key(values)?.filter(|_| self.query.is_seekable()) else {
+        let Some(key) = self.key_of(values)?.filter(|_| self.query.can_seek(&self.rest)) else {
             (self.n_rows, self.n_bytes) = (0, 0);
             self.limiter.ready().await;
             return Ok(AfterRow::Flush);
@@ -116,6 +116,11 @@ impl<'a> Pages<'a> {
         dm_subtask::fail_point::pass("page");
         (self.rest.lower, self.has_more) = (Some(key), true);
         Ok(AfterRow::EndPage)
+    }
+
+    /// The key of a row of the current page. `None` if the table has no key.
+    pub(super) fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        self.query.row_key(values, &self.rest)
     }
 
     fn page_rows(&self) -> Option<u64> {

@@ -240,9 +240,6 @@ impl Round<'_> {
                 self.options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
             ]);
         }
-        if let Some((_, chunks)) = self.splits.get(name).filter(|(then, _)| has_same_key(then, now)) {
-            return Ok(chunks.clone());
-        }
         let chunks = source::split(from, name, now, entry, &self.options).await;
         read_view::release(from).await.map_err(Error::Read)?;
         match chunks {

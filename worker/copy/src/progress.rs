@@ -2,8 +2,8 @@
 //! chunks. It does no I/O.
 //!
 //! Totals are estimates until the copy is complete. When some chunks of a table are done, its number of rows is
-//! estimated from those; before that, the source's own estimate is used. Bytes are those of the values in statements;
-//! their total is estimated from the rows that are written.
+//! estimated from those; before that, and if the table is split lazily, the source's own estimate is used. Bytes are
+//! those of the values in statements; their total is estimated from the rows that are written.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -93,7 +93,7 @@ fn total_rows(table: &TableCounts, estimated: &BTreeMap<TableName, (u64, u64)>) 
     if table.n_chunks_done == table.n_chunks {
         return table.n_rows;
     }
-    let total = if table.n_chunks_done >= MIN_CHUNKS {
+    let total = if table.n_chunks_done >= MIN_CHUNKS && !table.is_split_lazily {
         scale(table.n_rows_done, table.n_chunks, table.n_chunks_done)
     } else {
         estimated.get(&table.table).map_or(0, |(rows, _)| *rows)
@@ -156,6 +156,7 @@ mod tests {
             n_chunks: 4,
             n_chunks_done,
             n_rows_done: n_rows,
+            is_split_lazily: false,
         }
     }
 
@@ -194,6 +195,12 @@ mod tests {
     fn chunks_that_are_done_say_more_than_the_source() {
         let view = view(&mut CopyMeter::default(), 0, vec![table("t", 600, 3)]);
         assert_eq!((view.total_rows, view.total_bytes), (800, 8_000));
+    }
+
+    #[test]
+    fn the_chunks_of_a_lazily_split_table_say_nothing_about_its_size() {
+        let lazy = TableCounts { is_split_lazily: true, ..table("t", 30, 3) };
+        assert_eq!(view(&mut CopyMeter::default(), 0, vec![lazy]).total_rows, 100);
     }
 
     #[test]

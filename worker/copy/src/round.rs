@@ -2,6 +2,7 @@
 //!
 //! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
 
+mod chunk_jobs;
 mod incidents;
 mod partitions;
 mod view_limit;
@@ -84,9 +85,6 @@ impl<'a> Round<'a> {
 
     /// A round for all tables of the source, before replication has begun.
     pub(super) async fn copy_all(&mut self) -> Result<RoundEnd, EarlyEnd> {
-        if self.follows_binlog && self.splits.is_empty() {
-            self.split(None).await?;
-        }
         let view = match self.unless_stopped(self.open_view(None)).await? {
             Err(error) if error.retry() == Retry::Backoff => return Ok(self.interrupted(Some(error))),
             opened => opened?,
@@ -101,7 +99,7 @@ impl<'a> Round<'a> {
 
     async fn run(&mut self, mut view: View, tables: &BTreeSet<TableName>) -> Result<RoundEnd, EarlyEnd> {
         let mut to = self.target_conn().await?;
-        // It is idle while the source's tables are split. A lost connection shows in the next query.
+        // It is idle while the source's tables are planned. A lost connection shows in the next query.
         let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
         let targets = view.table_defs.keys().map(|it| view.tables[it].target.table.clone()).collect();
         if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
@@ -113,21 +111,22 @@ impl<'a> Round<'a> {
         let mut ready = planned?;
         self.order.sort(&mut ready);
         Box::pin(self.record_unfiltered(&ready)).await?;
-        let (mut wanted, mut jobs) = (Vec::new(), VecDeque::new());
+        let mut wanted = Vec::new();
         for table in &ready {
             let (routed, (create_sql, now)) = (&view.tables[table], &view.table_defs[table]);
             let known = PlannedTable::updated(self.known.get(table), now, &routed.identity);
             self.known.insert(table.clone(), known);
             wanted.push(target::Wanted { table, create_sql: create_sql.clone(), target: &routed.target.table });
-            jobs.extend(self.ledger().jobs(table).map_err(Error::from)?);
         }
-        Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
         let to_defer = self.tables_to_defer(&view.tables, &mut to).await?;
-        let (copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
+        let (mut copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
         let _closed = to.disconnect().await;
         self.defer_indexes(to_defer).await?;
         self.estimate(&view.tables, &view.position);
-        let n_pairs = jobs.len().min(self.rows.len());
+        let mut jobs = Box::pin(self.chunk_jobs(&ready, &mut copies, &mut view)).await?;
+        Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
+        let n_jobs = if copies.values().any(|table| table.split.is_some()) { usize::MAX } else { jobs.len() };
+        let n_pairs = n_jobs.min(self.rows.len());
         let duplicates = self.duplicate_rules(&view.tables, targets);
         let round = self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
         let end = self.copy_chunks(&round, view, n_pairs).await;
@@ -208,6 +207,7 @@ impl<'a> Round<'a> {
             identity: routed.identity.clone(),
             prerequisites: self.order.prerequisites(name).cloned().collect(),
             one_view: self.needs_one_view(name, table_def).then(|| self.order.group(name).clone()),
+            split: None,
         })
     }
 

@@ -3,13 +3,14 @@
 //! Asks the source; dm-copy-plan decides what follows from the answers. Views, sequences and tables that the
 //! block-allow list excludes are left out here.
 //!
-//! An integer key is split by its MIN, MAX and EXPLAIN estimates (`Ranges`); any other key by querying the boundaries
-//! (`Probes`). Both yield one query (*question*) at a time until the split is complete.
+//! An integer key is split in advance, by its MIN, MAX and EXPLAIN estimates, which reads no rows. The [`splitter`]
+//! splits any other key during the copy.
+
+pub(crate) mod splitter;
 
 use dm_config::subtask::Rules;
 use dm_copy_plan::{
-    Chunk, ChunkKey, Estimate, Order, from_bounds,
-    probe::Probes,
+    Chunk, ChunkKey, Estimate, Order,
     ranges::{RangeQuestion, Ranges},
 };
 use dm_ddl::{
@@ -80,7 +81,7 @@ pub(super) fn is_large(entry: &TableEntry, options: &CopyOptions) -> bool {
     entry.data_bytes > options.chunk_bytes_of(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
 }
 
-/// Splits a table into chunks, with the connection's view.
+/// The chunks with which the copy of a table begins: one, unless its key is an integer.
 pub(super) async fn split(
     conn: &mut Conn,
     table: &TableName,
@@ -91,37 +92,22 @@ pub(super) async fn split(
     if entry.engine.as_deref().is_some_and(is_not_transactional) {
         warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
     }
-    let Some(key) = ChunkKey::of(table_def) else { return Ok(vec![Chunk::ALL]) };
-    let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
-    let chunk_bytes = options.chunk_bytes_of(estimate);
-    let failed = |source| Error::Plan { table: table.clone(), source };
-    let filter = options.filter.as_ref();
-    if key.order == Order::Integer {
-        let mut ranges = Ranges::new(table, table_def, &key, estimate, chunk_bytes);
-        while let Some(question) = ranges.question() {
-            let numbers = match question {
-                RangeQuestion::MinMax(sql) => {
-                    let row = ask(conn, sql).await?;
-                    row.as_ref().map(|row| values(row).into_iter().map(number).collect()).unwrap_or_default()
-                }
-                RangeQuestion::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
-            };
-            ranges.answer(&numbers);
-        }
-        return Ok(ranges.finish());
-    }
-    if !is_large(entry, options) {
+    let Some(key) = ChunkKey::of(table_def).filter(|key| key.order == Order::Integer) else {
         return Ok(vec![Chunk::ALL]);
+    };
+    let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
+    let mut ranges = Ranges::new(table, table_def, &key, estimate, options.chunk_bytes_of(estimate));
+    while let Some(question) = ranges.question() {
+        let numbers = match question {
+            RangeQuestion::MinMax(sql) => {
+                let row = ask(conn, sql).await?;
+                row.as_ref().map(|row| values(row).into_iter().map(number).collect()).unwrap_or_default()
+            }
+            RangeQuestion::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
+        };
+        ranges.answer(&numbers);
     }
-    let mut probes = Probes::new(table, table_def, &key, filter, estimate.chunk_rows(chunk_bytes));
-    while let Some(question) = probes.question() {
-        let row = ask(conn, question).await?;
-        let row = row.as_ref().map(values);
-        probes.answer(row.as_deref()).map_err(failed)?;
-    }
-    // If a boundary is too long to be stored, the two chunks beside it become one.
-    let bounds = probes.finish().into_iter().filter_map(|chunk| chunk.upper);
-    Ok(from_bounds(bounds.filter(|bound| bound.encode().len() <= MAX_KEY_BYTES).collect()))
+    Ok(ranges.finish())
 }
 
 /// The texts of a row; `None` is NULL.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_copy_plan::{ChunkKey, Order, ledger::Ledger, position::SnapshotPosition, revision::same_rows};
+use dm_copy_plan::{position::SnapshotPosition, revision::same_rows};
 use dm_ddl::table::Table;
 use dm_feed::{
     Source,
@@ -14,12 +14,11 @@ use dm_feed::{
 };
 use dm_model::TableName;
 use dm_mysql::schema;
-use dm_store::fence::chunk;
 use dm_subtask::{end::EarlyEnd, ownership::Ownership, status::StatusCell};
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::Instant;
-use tracing::{debug, info};
+use tracing::info;
 
 use crate::{
     Round, RoundKind, error::Error, identity, options::SnapshotConsistency, planned_table::RoutedTable, source, target,
@@ -79,42 +78,6 @@ struct Listing {
 }
 
 impl Round<'_> {
-    /// Splits those of `tables` whose chunk bounds take a scan of the index, so that no view stays open for that.
-    ///
-    /// # Errors
-    /// The source's tables cannot be listed, or a stop is requested.
-    pub fn split_unplanned<'a>(&'a mut self, tables: &'a BTreeSet<TableName>) -> BoxFuture<'a, Result<(), EarlyEnd>> {
-        Box::pin(async move {
-            let ledger =
-                Ledger::new(chunk::load_unfinished(&mut self.target_conn().await?, &self.ownership.target).await?);
-            let is_unplanned = |it: &&TableName| ledger.is_unplanned(it) || ledger.must_begin_again(it);
-            let tables = BTreeSet::from_iter(tables.iter().filter(is_unplanned).cloned());
-            if tables.is_empty() { Ok(()) } else { self.split(Some(&tables)).await }
-        })
-    }
-
-    pub(crate) async fn split(&mut self, tables: Option<&BTreeSet<TableName>>) -> Result<(), EarlyEnd> {
-        let split = async {
-            let (mut conn, mut splits) = (self.ownership.source.rows.connect().await?, BTreeMap::new());
-            for (name, RoutedTable { entry, .. }) in self.list(&mut conn).await? {
-                if tables.is_none_or(|it| it.contains(&name))
-                    && source::is_large(&entry, &self.options)
-                    && let Some((_, table_def)) = source::table_def(&mut conn, &name).await?
-                    && ChunkKey::of(&table_def).is_some_and(|key| key.order != Order::Integer)
-                {
-                    match source::split(&mut conn, &name, &table_def, &entry, &self.options).await {
-                        Ok(chunks) => drop(splits.insert(name, (table_def, chunks))),
-                        Err(error) => debug!(table = %name, %error, "the table is split within the view"),
-                    }
-                }
-            }
-            let _closed = conn.disconnect().await;
-            Ok::<_, Error>(splits)
-        };
-        self.splits = self.unless_stopped(Box::pin(split)).await??;
-        Ok(())
-    }
-
     /// Opens a view with the definitions of `tables`. For `None`, it has those of all tables. Cancel safe.
     ///
     /// # Errors

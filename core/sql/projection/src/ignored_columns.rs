@@ -98,7 +98,7 @@ impl IgnoredColumns {
         let projection = self.of(name);
         let Some(first) = projection.ignored_in(table).next() else { return Ok(()) };
         let needed = |column, reason| Err(Error::Needed { table: name.clone(), column, reason });
-        // A copy splits the table by its first key without a prefix, and stores the bounds of the chunks in the target.
+        // A copy splits the table by one of these keys, and stores the bounds of the chunks in the target.
         for key in table.primary_key().into_iter().chain(table.identity_indexes().next()) {
             if let Some(column) = projection.used_by_index(key) {
                 return needed(column, format!("it is part of key `{}`, which identifies the rows", key.name));

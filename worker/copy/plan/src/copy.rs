@@ -99,6 +99,11 @@ impl Copy {
         self.key.as_ref()
     }
 
+    /// Whether the source finds the next few rows of the chunk without reading others.
+    pub fn is_seekable(&self, chunk: &Chunk) -> bool {
+        self.key.as_ref().is_some_and(|key| select::is_seekable(&self.table_def, key, chunk))
+    }
+
     /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
     pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
@@ -211,17 +216,15 @@ impl Copy {
         Ok(())
     }
 
-    /// The key of a result row, which is the chunk's checkpoint once the row is written. `None` if the table has no
+    /// The key of a result row of `chunk`, which is its checkpoint once the row is written. `None` if the table has no
     /// key.
-    pub fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
-        if self.key_columns.is_empty() {
-            return Ok(None);
-        }
+    pub fn key_of(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
+        let Some(key) = &self.key else { return Ok(None) };
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
         let start = values.len() - self.key_columns.len();
-        key_bound(&self.key_columns, values.get(start..).unwrap_or_default()).map(Some)
+        key_bound(&self.key_columns, values.get(start..).unwrap_or_default(), chunk.descending(key)).map(Some)
     }
 }
 

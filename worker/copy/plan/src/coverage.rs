@@ -13,7 +13,7 @@ use dm_fence::Restart;
 use dm_model::TableName;
 
 pub use self::locator::{Locator, Placement};
-use crate::{Chunk, ChunkKey};
+use crate::{Chunk, ChunkKey, bound::Bound};
 
 /// What the target holds of a table whose copy is not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,10 +56,11 @@ pub type Unfinished = BTreeMap<TableName, Coverage>;
 /// Whether chunk bounds of `before` select the same rows in `after`, as when an INT becomes a BIGINT. True if neither
 /// has a chunk key.
 pub fn has_same_key(before: &Table, after: &Table) -> bool {
-    let [old, new] = [before, after].map(|table| ChunkKey::of(table).map(|key| key.columns).unwrap_or_default());
+    let [(old, old_prefixes), (new, new_prefixes)] =
+        [before, after].map(|table| ChunkKey::of(table).map(|key| (key.columns, key.prefixes)).unwrap_or_default());
     let order =
         |table: &Table, at| [table.column_charset(at), table.column_collation(at)].map(|it| it.map(standard_name));
-    old.len() == new.len()
+    old_prefixes == new_prefixes
         && old.into_iter().zip(new).all(|(old, new)| {
             keeps_values(&before.columns[old], &after.columns[new]) && order(before, old) == order(after, new)
         })
@@ -72,13 +73,14 @@ pub fn has_same_key(before: &Table, after: &Table) -> bool {
 pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
     let (key, mut widened) = (ChunkKey::of(before).map(|key| key.columns).unwrap_or_default(), before.clone());
     for (column_idx, at) in key.iter().enumerate() {
-        // A bound belongs to the range below it, so it may be 0 unless a later column decides between equal values.
-        let lowest = i128::from(column_idx + 1 < key.len());
+        // A bound belongs to the range before it. So it may be 0, unless a later column decides between equal values,
+        // or the negative values come after it.
+        let lowest = |bound: &Bound| i128::from(column_idx + 1 < key.len() || bound.descending.contains(&column_idx));
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let column = &mut widened.columns[*at];
         column.unsigned |= column.data_type.integer_bytes().is_some()
             && after.column(&column.name).is_some_and(|(_, new)| new.unsigned)
-            && bounds.all(|bound| bound.integer_at(column_idx).is_some_and(|value| value >= lowest));
+            && bounds.all(|bound| bound.integer_at(column_idx).is_some_and(|value| value >= lowest(bound)));
     }
     has_same_key(&widened, after)
 }

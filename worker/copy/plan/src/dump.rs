@@ -42,13 +42,18 @@ impl TableDump {
         self.key.as_ref()
     }
 
-    /// The key of a result row, or `None` if the table has no key.
+    /// Whether the source finds the next few rows of the chunk without reading others.
+    pub fn is_seekable(&self, chunk: &Chunk) -> bool {
+        self.key.as_ref().is_some_and(|key| select::is_seekable(&self.table_def, key, chunk))
+    }
+
+    /// The key of a result row of `chunk`, or `None` if the table has no key.
     ///
     /// # Errors
     /// The row does not match the select list.
-    pub fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+    pub fn key_of(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
         let key_values = values.get(self.kinds.len()..).unwrap_or_default();
-        self.key.is_some().then(|| key_bound(&self.key_columns, key_values)).transpose()
+        self.key.as_ref().map(|key| key_bound(&self.key_columns, key_values, chunk.descending(key))).transpose()
     }
 
     /// The SELECT that reads a chunk in key order. `filter` is the task's `where`.

@@ -39,6 +39,28 @@ pub struct ChunkJob {
     pub split_from: Option<ChunkRow>,
 }
 
+impl ChunkJob {
+    /// Cuts the chunk at `bound`, which must be within it. The job keeps the keys up to the bound, and the result is a
+    /// chunk with the unused `number` for the others. The rows of both must be stored together, before either is copied.
+    pub fn split_off(&mut self, bound: Bound, number: u32) -> Self {
+        let row = ChunkRow {
+            chunk: number,
+            lower_key: Some(bound.encode()),
+            upper_key: self.row.upper_key.replace(bound.encode()),
+            is_replicated: self.row.is_replicated,
+            partitions: self.row.partitions.clone(),
+            ..ChunkRow::unplanned(self.row.table.clone(), Restart::Empty)
+        };
+        let upper = self.chunk.upper.replace(bound.clone());
+        Self { row, chunk: Chunk { lower: Some(bound), upper }, split_from: None }
+    }
+
+    /// The rows that make this chunk a part of the stored plan. The caller must store them.
+    pub fn take_rows(&mut self) -> Vec<ChunkRow> {
+        self.split_from.take().into_iter().chain([self.row.clone()]).collect()
+    }
+}
+
 /// Progress counters for the subtask's status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Counts {
@@ -62,6 +84,8 @@ pub struct TableCounts {
     pub n_chunks_done: u64,
     /// Rows in chunks that are done.
     pub n_rows_done: u64,
+    /// The table is split while it is copied, so its number of chunks says nothing about its size.
+    pub is_split_lazily: bool,
 }
 
 impl Ledger {
@@ -166,6 +190,13 @@ impl Ledger {
         // Interrupted chunks come first, so that the covered ranges stay few.
         jobs.sort_by_key(|job| job.split_from.is_none());
         Ok(jobs)
+    }
+
+    /// Whether the copy has read its way up to the chunk's lower bound. A preceding chunk of one row does not count: it
+    /// is the gap between two groups of keys, which is copied ahead of its turn.
+    pub fn has_reached(&self, job: &ChunkJob) -> bool {
+        let precedes = |row: &ChunkRow| row.n_rows > 1 && row.upper_key.is_some() && row.upper_key == job.row.lower_key;
+        job.split_from.is_some() || self.chunks(&job.row.table).any(precedes)
     }
 
     /// The position of the first view from which rows were read, and whether there were others.
@@ -288,6 +319,7 @@ impl Ledger {
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for (table, rows) in &self.tables {
+            let first_bound = rows.values().next().and_then(|row| Bound::decode(row.upper_key.as_deref()?).ok());
             let mut of_table = TableCounts {
                 table: table.clone(),
                 n_rows: 0,
@@ -295,6 +327,7 @@ impl Ledger {
                 n_chunks: 0,
                 n_chunks_done: 0,
                 n_rows_done: 0,
+                is_split_lazily: first_bound.is_some_and(|bound| !bound.is_integer()),
             };
             for row in rows.values() {
                 // Both parts of a split chunk count as one, because the table's size is estimated from whole chunks.

@@ -1,11 +1,10 @@
 //! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them, and determines which
 //! binlog changes a partially copied table needs.
 //!
-//! The crate does no I/O: it returns statements and takes their results. A table's *plan*, its list of chunks, depends
-//! only on its definition and these results, so it can be recomputed until it is stored.
+//! The crate does no I/O: it returns statements and takes their results. A table's *plan* is its list of chunks.
 //!
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
-//! exactly one chunk. The last one only contains rows that were added after planning.
+//! exactly one chunk. A chunk can be cut in two at any of its keys until its copy begins.
 //!
 //! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records finished
 //! chunks. Replication applies only the changes within their [`coverage`]:
@@ -53,6 +52,11 @@ pub struct Chunk {
 impl Chunk {
     /// The whole table.
     pub const ALL: Self = Self { lower: None, upper: None };
+
+    /// The descending columns of the order in which the chunk is read: those of its bounds, or else those of the key.
+    fn descending<'a>(&'a self, key: &'a ChunkKey) -> &'a [usize] {
+        self.lower.as_ref().or(self.upper.as_ref()).map_or(&key.descending, |bound| &bound.descending)
+    }
 }
 
 /// Why a chunk cannot be planned or a row not be copied.

@@ -1,83 +1,60 @@
-//! Splits a table into chunks by querying every n-th key value, as in
+//! Builds the queries that find a key at which a chunk can be cut, such as
 //! `SELECT k FROM t WHERE k > 5 ORDER BY k LIMIT 1 OFFSET 999`.
 //!
-//! The caller executes one query at a time, because each result determines the next query.
+//! Each query returns a key within the chunk, or no row. Any such key is a valid bound, so a poor answer loses no row.
 
 use dm_ddl::{Condition, table::Table};
 use dm_model::TableName;
 
 use super::{
-    Chunk, ChunkKey, Error, MAX_CHUNKS,
+    Chunk, ChunkKey, Error,
     bound::Bound,
-    from_bounds, select,
+    select,
     text_protocol::{TextColumn, key_bound, key_plans},
 };
 
-/// The queries for one table. Execute [`question`](Self::question) and give its only row (or none) to
-/// [`answer`](Self::answer), until there is no question.
+/// The queries for one table.
 #[derive(Debug)]
-pub struct Probes<'a> {
-    name: &'a TableName,
-    table: &'a Table,
-    key: &'a ChunkKey,
-    filter: Option<&'a Condition>,
-    n_rows: u64,
+pub struct Probe {
+    name: TableName,
+    table_def: Table,
+    key: ChunkKey,
     columns: Vec<TextColumn>,
-    bounds: Vec<Bound>,
-    next: NextProbe,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NextProbe {
-    Probe,
-    Last,
-    Done,
-}
-
-impl<'a> Probes<'a> {
-    /// `n_rows`: rows of a chunk, see [`Estimate::chunk_rows`](super::Estimate::chunk_rows).
-    pub fn new(
-        name: &'a TableName,
-        table: &'a Table,
-        key: &'a ChunkKey,
-        filter: Option<&'a Condition>,
-        n_rows: u64,
-    ) -> Self {
-        let columns = key_plans(table, key);
-        Self { name, table, key, filter, n_rows: n_rows.max(1), columns, bounds: Vec::new(), next: NextProbe::Probe }
+impl Probe {
+    /// `None` if the table has no chunk key, or one with a prefix, whose scan cannot end at an upper bound.
+    pub fn new(name: &TableName, table_def: &Table) -> Option<Self> {
+        let key = ChunkKey::of(table_def).filter(|key| !key.has_prefix())?;
+        Some(Self { name: name.clone(), table_def: table_def.clone(), columns: key_plans(table_def, &key), key })
     }
 
-    pub fn question(&self) -> Option<Vec<u8>> {
-        match self.next {
-            NextProbe::Probe => {
-                Some(select::probe(self.name, self.table, self.key, self.filter, self.bounds.last(), self.n_rows))
-            }
-            NextProbe::Last => Some(select::last_key(self.name, self.table, self.key, self.filter)),
-            NextProbe::Done => None,
-        }
+    /// The table's chunk key.
+    pub fn key(&self) -> &ChunkKey {
+        &self.key
     }
 
-    pub fn answer(&mut self, row: Option<&[Option<&[u8]>]>) -> Result<(), Error> {
-        let bound = row.map(|row| key_bound(&self.columns, row)).transpose()?;
-        let may_go_on = (self.bounds.len() as u64) < MAX_CHUNKS;
-        self.next = match (self.next, bound) {
-            (NextProbe::Probe, Some(bound)) => {
-                self.bounds.push(bound);
-                if may_go_on { NextProbe::Probe } else { NextProbe::Last }
-            }
-            (NextProbe::Probe, None) => NextProbe::Last,
-            (NextProbe::Last, bound) => {
-                // The last probe may have returned the last key.
-                self.bounds.extend(bound.filter(|bound| self.bounds.last() != Some(bound)));
-                NextProbe::Done
-            }
-            (NextProbe::Done, _) => NextProbe::Done,
-        };
-        Ok(())
+    /// Whether [`nth_key`](Self::nth_key) reads no more than `n` rows of the chunk, and none outside it.
+    pub fn is_seekable(&self, chunk: &Chunk) -> bool {
+        select::is_seekable(&self.table_def, &self.key, chunk)
     }
 
-    /// The chunks. If called before all queries have run, it returns fewer and larger chunks.
-    pub fn finish(self) -> Vec<Chunk> {
-        from_bounds(self.bounds)
+    /// The query for the key of the chunk's `n`-th row, counted from 1. `filter` is the task's `where`.
+    pub fn nth_key(&self, chunk: &Chunk, filter: Option<&Condition>, n: u64) -> Vec<u8> {
+        select::nth_key(&self.name, &self.table_def, &self.key, filter, chunk, n)
+    }
+
+    /// The query for the table's last key whose first `n_equal` columns are those of the chunk's lower bound, if that
+    /// key is in the chunk. `n_equal` must be less than the number of columns, and 0 without a lower bound.
+    pub fn last_key(&self, chunk: &Chunk, n_equal: usize) -> Vec<u8> {
+        select::last_key(&self.name, &self.table_def, &self.key, chunk, n_equal)
+    }
+
+    /// The key in the result row of a query about `chunk`.
+    ///
+    /// # Errors
+    /// The row does not match the key.
+    pub fn bound(&self, row: &[Option<&[u8]>], chunk: &Chunk) -> Result<Bound, Error> {
+        key_bound(&self.columns, row, chunk.descending(&self.key))
     }
 }

@@ -3,11 +3,13 @@
 //!
 //! `filter` is the task's `where` option.
 
+mod condition;
+
 use dm_ddl::{Condition, table::Table};
 use dm_model::{TableName, name::quote_identifier};
 use dm_row::literal::write_to;
 
-use super::{Chunk, ChunkKey, bound::Bound, text_protocol::key_list};
+use super::{Chunk, ChunkKey, Order, text_protocol::key_list};
 
 /// `SELECT MIN(key), MAX(key)`. It only needs two index lookups, so it does not contain the task's `where`. For keys of
 /// [`Order::Integer`](super::Order::Integer).
@@ -48,30 +50,42 @@ pub(crate) fn expected_rows(name: &TableName, table: &Table, key: &ChunkKey, low
     sql
 }
 
-/// The query for the key `n_rows` rows after `after`. Its result is empty if fewer rows remain.
-pub(crate) fn probe(
+/// Whether the source finds the first rows of the chunk without reading others. That needs a range on the first column,
+/// and an order that the index has.
+pub(super) fn is_seekable(table: &Table, key: &ChunkKey, chunk: &Chunk) -> bool {
+    let first = key.columns.first().and_then(|at| table.columns.get(*at));
+    first.is_some_and(condition::has_ranges) && chunk.descending(key) == key.descending
+}
+
+/// The query for the key of the chunk's `n`-th row. Its result is empty if the chunk has fewer rows.
+pub(super) fn nth_key(
     name: &TableName,
     table: &Table,
     key: &ChunkKey,
     filter: Option<&Condition>,
-    after: Option<&Bound>,
-    n_rows: u64,
+    range: &Chunk,
+    n: u64,
 ) -> Vec<u8> {
-    let columns = key_columns(table, key).join(",");
-    let mut sql = Vec::new();
-    write_to(&mut sql, format_args!("SELECT {} FROM {name}", key_list(table, key).join(",")));
-    push_where(&mut sql, &[range(table, key, after, ">", ">"), filter_text(filter)]);
-    write_to(&mut sql, format_args!(" ORDER BY {columns} LIMIT 1 OFFSET {}", n_rows.saturating_sub(1)));
+    let mut sql = chunk(name, table, Some(key), &key_list(table, key).join(","), filter, range, true);
+    write_to(&mut sql, format_args!(" LIMIT 1 OFFSET {}", n.saturating_sub(1)));
     sql
 }
 
-/// The query for the largest key, which becomes the last chunk bound.
-pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&Condition>) -> Vec<u8> {
+/// The query for the last key that has the first `n_equal` columns of the chunk's lower bound. Its result is empty if
+/// that key is outside the chunk.
+///
+/// The chunk's bounds are only in the outer query, because MySQL sorts a range instead of reading it backwards if the
+/// index mixes ASC and DESC.
+pub(super) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, chunk: &Chunk, n_equal: usize) -> Vec<u8> {
     let columns = key_columns(table, key);
-    let mut sql = Vec::new();
-    write_to(&mut sql, format_args!("SELECT {} FROM {name}", key_list(table, key).join(",")));
-    push_where(&mut sql, &[filter_text(filter)]);
-    write_to(&mut sql, format_args!(" ORDER BY {} DESC LIMIT 1", columns.join(" DESC,")));
+    let (list, all, hint) = (key_list(table, key).join(","), columns.join(","), force_index(table, key));
+    let mut sql = format!("SELECT {list} FROM (SELECT {all} FROM {name}{hint}").into_bytes();
+    let values = chunk.lower.iter().flat_map(|bound| bound.literals.iter());
+    let equal = columns.iter().zip(values).map(|(column, value)| [column.as_bytes(), b"=", value].concat());
+    push_where(&mut sql, &Vec::from_iter(equal.take(n_equal)));
+    let order = order_terms(&columns, |at| !chunk.descending(key).contains(&at));
+    write_to(&mut sql, format_args!(" ORDER BY {} LIMIT 1) AS k", order.get(n_equal..).unwrap_or_default().join(",")));
+    push_where(&mut sql, &condition::of_chunk(table, key, chunk));
     sql
 }
 
@@ -85,26 +99,38 @@ pub(super) fn chunk(
     chunk: &Chunk,
     ordered: bool,
 ) -> Vec<u8> {
-    let mut sql = Vec::new();
-    // Without a key, the target stores the rows in the order in which they arrive, and a later AUTO_INCREMENT column
-    // numbers them in that order. So they are not read through another index.
-    let hint =
-        if table.identity().is_none() && key.is_none() && !table.indexes.is_empty() { " USE INDEX ()" } else { "" };
-    write_to(&mut sql, format_args!("SELECT {select_list} FROM {name}{hint}"));
-    let (lower, upper) = match key {
-        Some(key) => {
-            (range(table, key, chunk.lower.as_ref(), ">", ">"), range(table, key, chunk.upper.as_ref(), "<", "<="))
-        }
-        None => (Vec::new(), Vec::new()),
+    let hint = match key {
+        // Without a key, the target stores the rows in the order in which they arrive, and a later AUTO_INCREMENT
+        // column numbers them in that order. So they are not read through another index.
+        None if table.identity().is_none() && !table.indexes.is_empty() => " USE INDEX ()".to_owned(),
+        // Only the index orders the rows by a prefix. Otherwise a filter may have a better index.
+        Some(key) if key.has_prefix() || filter.is_none() => force_index(table, key),
+        Some(_) | None => String::new(),
     };
+    let mut sql = format!("SELECT {select_list} FROM {name}{hint}").into_bytes();
+    let [lower, upper] = key.map(|key| condition::of_chunk(table, key, chunk)).unwrap_or_default();
     push_where(&mut sql, &[lower, upper, filter_text(filter)]);
-    if let Some(key) = key.filter(|_| ordered) {
-        write_to(&mut sql, format_args!(" ORDER BY {}", key_columns(table, key).join(",")));
+    if let Some(key) = key.filter(|key| ordered && !key.has_prefix()) {
+        let order = order_terms(&key_columns(table, key), |at| chunk.descending(key).contains(&at));
+        write_to(&mut sql, format_args!(" ORDER BY {}", order.join(",")));
     }
     sql
 }
 
-pub(super) fn key_columns(table: &Table, key: &ChunkKey) -> Vec<String> {
+/// Keeps the optimizer from preferring a scan to a condition with many ranges. A range of one integer needs no hint.
+fn force_index(table: &Table, key: &ChunkKey) -> String {
+    if key.order == Order::Integer || table.index(&key.index).is_some_and(|index| index.invisible) {
+        return String::new();
+    }
+    format!(" FORCE INDEX ({})", quote_identifier(&key.index))
+}
+
+fn order_terms(columns: &[String], is_descending: impl Fn(usize) -> bool) -> Vec<String> {
+    let term = |(at, column): (usize, &String)| format!("{column}{}", if is_descending(at) { " DESC" } else { "" });
+    columns.iter().enumerate().map(term).collect()
+}
+
+fn key_columns(table: &Table, key: &ChunkKey) -> Vec<String> {
     key.columns
         .iter()
         .filter_map(|index| table.columns.get(*index))
@@ -121,44 +147,4 @@ fn push_where(sql: &mut Vec<u8>, conditions: &[Vec<u8>]) {
         sql.extend_from_slice(if index == 0 { b" WHERE " } else { b" AND " });
         sql.extend_from_slice(condition);
     }
-}
-
-/// The lexicographic comparison of a key with a bound: `strict` for all columns except the last, which uses `last`. A
-/// separate condition on the first column makes sure that every optimiser recognizes a range.
-fn range(table: &Table, key: &ChunkKey, bound: Option<&Bound>, strict: &str, last: &str) -> Vec<u8> {
-    let Some(bound) = bound else { return Vec::new() };
-    let columns = key_columns(table, key);
-    let mut sql = Vec::new();
-    if let [column] = columns.as_slice() {
-        push_comparison(&mut sql, column, last, bound.literals.get(0));
-        return sql;
-    }
-    sql.push(b'(');
-    if let Some(first) = columns.first() {
-        push_comparison(&mut sql, first, &format!("{strict}="), bound.literals.get(0));
-        sql.extend_from_slice(b" AND (");
-    }
-    for at in 0..columns.len() {
-        sql.extend_from_slice(if at == 0 { b"" } else { b" OR (" });
-        for (index, column) in columns.iter().enumerate().take(at + 1) {
-            let is_last = index + 1 == columns.len();
-            let operator = if index < at {
-                "="
-            } else if is_last {
-                last
-            } else {
-                strict
-            };
-            sql.extend_from_slice(if index == 0 { b"" } else { b" AND " });
-            push_comparison(&mut sql, column, operator, bound.literals.get(index));
-        }
-        sql.extend_from_slice(if at == 0 { b"" } else { b")" });
-    }
-    sql.extend_from_slice(b"))");
-    sql
-}
-
-fn push_comparison(sql: &mut Vec<u8>, column: &str, operator: &str, literal: &[u8]) {
-    write_to(sql, format_args!("{column}{operator}"));
-    sql.extend_from_slice(literal);
 }

@@ -5,13 +5,13 @@ use dm_ddl::{
 use dm_model::TableName;
 use dm_row::{literal::Dialect, mapping::Spec};
 use expect_test::expect;
-use proptest::prelude::*;
 
 use super::{
     Chunk, ChunkKey, Order,
     bound::Bound,
     copy::{Copy, Verb},
-    probe::Probes,
+    coverage::has_same_key,
+    probe::Probe,
     select,
 };
 
@@ -23,15 +23,6 @@ const BY_ID: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)";
 
 fn text(sql: Vec<u8>) -> String {
     String::from_utf8(sql).expect("text")
-}
-
-fn integer(bound: &Bound) -> i128 {
-    String::from_utf8_lossy(bound.literals.get(0)).parse().expect("integer")
-}
-
-fn holds(chunk: &Chunk, key: i128) -> bool {
-    chunk.lower.as_ref().is_none_or(|lower| integer(lower) < key)
-        && chunk.upper.as_ref().is_none_or(|upper| key <= integer(upper))
 }
 
 fn copy(sql: &str) -> Copy {
@@ -77,21 +68,7 @@ fn texts_of_questions_and_chunks() {
             true,
         )));
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t`"].assert_eq(&text(copy_by_id.select(&Chunk::ALL, None, false)));
-    let table_def = table("CREATE TABLE t (a INT, b DATE, PRIMARY KEY (b, a))");
-    let key = ChunkKey::of(&table_def).expect("key");
     let name = TableName::new("src", "t");
-    let mut probes = Probes::new(&name, &table_def, &key, None, 100);
-    expect!["SELECT `b`,`a` FROM `src`.`t` ORDER BY `b`,`a` LIMIT 1 OFFSET 99"]
-        .assert_eq(&text(probes.question().expect("question")));
-    probes.answer(Some(&[Some(b"2024-01-02"), Some(b"7")])).expect("answer");
-    expect!["SELECT `b`,`a` FROM `src`.`t` WHERE (`b`>='2024-01-02' AND (`b`>'2024-01-02' OR (`b`='2024-01-02' AND `a`>7))) ORDER BY `b`,`a` LIMIT 1 OFFSET 99"]
-        .assert_eq(&text(probes.question().expect("question")));
-    probes.answer(None).expect("answer");
-    expect!["SELECT `b`,`a` FROM `src`.`t` ORDER BY `b` DESC,`a` DESC LIMIT 1"]
-        .assert_eq(&text(probes.question().expect("question")));
-    probes.answer(Some(&[Some(b"2024-05-01"), Some(b"1")])).expect("answer");
-    assert_eq!(probes.question(), None);
-    assert_eq!(probes.finish().len(), 3);
     let table_def = table(BY_ID);
     let key = ChunkKey::of(&table_def).expect("key");
     expect!["SELECT MIN(`id`),MAX(`id`) FROM `src`.`t`"].assert_eq(&text(select::min_max(&name, &table_def, &key)));
@@ -101,15 +78,62 @@ fn texts_of_questions_and_chunks() {
         .assert_eq(&text(select::expected_rows(&name, &table_def, &key, -3, 9)));
 }
 
+/// The probe for a table with this definition, and the range after the key `row`.
+fn probe_after(sql: &str, row: &[&str]) -> (Probe, Chunk) {
+    let probe = Probe::new(&TableName::new("src", "t"), &table(sql)).expect("key");
+    let row = Vec::from_iter(row.iter().map(|value| Some(value.as_bytes())));
+    let lower = Some(probe.bound(&row, &Chunk::ALL).expect("bound"));
+    (probe, Chunk { lower, upper: None })
+}
+
 #[test]
-fn members_are_asked_for_and_compared_by_number() {
-    let table_def = table("CREATE TABLE t (e ENUM('b','a') PRIMARY KEY)");
-    let key = ChunkKey::of(&table_def).expect("key");
-    let name = TableName::new("src", "t");
-    let mut probes = Probes::new(&name, &table_def, &key, None, 1);
-    probes.answer(Some(&[Some(b"1")])).expect("answer");
-    expect!["SELECT `e`+0 FROM `src`.`t` WHERE `e`>1 ORDER BY `e` LIMIT 1 OFFSET 0"]
-        .assert_eq(&text(probes.question().expect("question")));
+fn members_are_asked_for_by_number_and_listed() {
+    let (probe, rest) = probe_after("CREATE TABLE t (e ENUM('c','b','a'), n INT, PRIMARY KEY (e, n))", &["2", "7"]);
+    expect!["SELECT `e`+0,`n` FROM `src`.`t` FORCE INDEX (`PRIMARY`) WHERE ((`e` IN (2,3) AND ((`e` IN (3)) OR (`e` IN (2) AND `n`>7))) OR (`n`<7 AND `n`>7)) ORDER BY `e`,`n` LIMIT 1 OFFSET 99"]
+        .assert_eq(&text(probe.nth_key(&rest, None, 100)));
+}
+
+#[test]
+fn a_key_of_mixed_directions_is_read_in_the_order_of_its_index() {
+    let (probe, rest) = probe_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b DESC))", &["1", "7"]);
+    expect!["SELECT `a`,`b` FROM `src`.`t` FORCE INDEX (`PRIMARY`) WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7))) ORDER BY `a`,`b` DESC LIMIT 1 OFFSET 0"]
+        .assert_eq(&text(probe.nth_key(&rest, None, 1)));
+    expect!["SELECT `a`,`b` FROM (SELECT `a`,`b` FROM `src`.`t` FORCE INDEX (`PRIMARY`) WHERE `a`=1 ORDER BY `b` LIMIT 1) AS k WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7)))"]
+        .assert_eq(&text(probe.last_key(&rest, 1)));
+    let bound = rest.lower.expect("bound");
+    assert_eq!(Bound::decode(&bound.encode()).expect("bound"), bound);
+}
+
+/// Release 0.1.0 read every key in ascending order.
+#[test]
+fn a_stored_range_keeps_its_order() {
+    let (_, stored) = probe_after("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b))", &["1", "7"]);
+    let copy = copy("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b DESC))");
+    assert!(text(copy.select(&stored, None, true)).ends_with("`b`>7))) ORDER BY `a`,`b`"));
+    let row: [Option<&[u8]>; 4] = [Some(b"1"), Some(b"7"), Some(b"1"), Some(b"7")];
+    assert_eq!(copy.key_of(&row, &stored).expect("key"), stored.lower);
+    assert!(!copy.is_seekable(&stored) && copy.is_seekable(&Chunk::ALL));
+}
+
+#[test]
+fn a_prefix_is_usable_where_the_rows_are_stored_in_its_order() {
+    const BY_URL: &str = "CREATE TABLE t (a TEXT, PRIMARY KEY (a(5))) CHARSET utf8mb4";
+    expect!["SELECT `a`,LEFT(`a`,5) FROM `src`.`t` FORCE INDEX (`PRIMARY`)"].assert_eq(&text(copy(BY_URL).select(
+        &Chunk::ALL,
+        None,
+        true,
+    )));
+    assert!(!has_same_key(&table(BY_URL), &table(&BY_URL.replace("(5)", "(6)"))));
+    for unusable in [
+        "CREATE TABLE t (a TEXT, PRIMARY KEY (a(5))) ENGINE=MyISAM",
+        "CREATE TABLE t (a TEXT, b INT, PRIMARY KEY (a(5), b)) PARTITION BY HASH (b)",
+        "CREATE TABLE t (a TEXT, PRIMARY KEY (a(5) DESC))",
+        "CREATE TABLE t (a CHAR(9), PRIMARY KEY (a(5)))",
+    ] {
+        assert_eq!(ChunkKey::of(&table(unusable)), None, "{unusable}");
+    }
+    let with_whole_key = table("CREATE TABLE t (a TEXT, b INT NOT NULL, PRIMARY KEY (a(5)), UNIQUE (b))");
+    assert_eq!(ChunkKey::of(&with_whole_key).map(|key| key.columns), Some(vec![1]));
 }
 
 #[test]
@@ -141,7 +165,7 @@ fn rows_of_the_text_protocol_become_literals() {
     ];
     expect![[r#"REPLACE /*+ SET_VAR(sql_mode='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES') */ INTO `src`.`t` (`a`,`f`,`d`,`b`,`y`,`s`,`bin`,`e`,`ss`,`j`,`ts`,`n`) VALUES (-1,0.10000000149011612,1.50,511,0000,'a\'b',x'610000','y','p,q','{}','2024-01-01 00:00:00.500',NULL)"#]]
         .assert_eq(&text(written(&row).expect("row")));
-    assert_eq!(copy.key_of(&row).expect("key"), Some(Bound::of_integer(-1)));
+    assert_eq!(copy.key_of(&row, &Chunk::ALL).expect("key"), Some(Bound::of_integer(-1)));
     assert!(written(&row[1..]).is_err());
     let mut signed = row;
     signed[1] = Some(b"-0");
@@ -154,7 +178,7 @@ fn rows_of_the_text_protocol_become_literals() {
 #[test]
 fn stored_bounds_come_back_and_corrupt_ones_are_refused() {
     let copy = copy("CREATE TABLE t (a VARBINARY(9), b DATE, PRIMARY KEY (a, b))");
-    let bound = copy.key_of(&[Some(b"\0'"), Some(b"2024-01-01"), Some(b"\0'"), Some(b"2024-01-01")]);
+    let bound = copy.key_of(&[Some(b"\0'"), Some(b"2024-01-01"), Some(b"\0'"), Some(b"2024-01-01")], &Chunk::ALL);
     let bound = bound.expect("row").expect("key");
     let bytes = bound.encode();
     assert_eq!(Bound::decode(&bytes).expect("bound"), bound);
@@ -179,43 +203,13 @@ fn a_statement_keeps_its_sql_mode_when_its_verb_changes() {
     }
 }
 
-proptest! {
-    #[test]
-    fn probed_chunks_hold_every_key_exactly_once(keys in proptest::collection::btree_set(-50i64..50, 0..40), n in 1u64..9) {
-        let table_def = table(BY_ID);
-        let key = ChunkKey::of(&table_def).expect("key");
-        let name = TableName::new("src", "t");
-        let mut probes = Probes::new(&name, &table_def, &key, None, n);
-        let mut after: Option<i64> = None;
-        while let Some(question) = probes.question() {
-            // The model of the server: it answers what the text asks for.
-            let answer = if text(question).contains("DESC") {
-                keys.last().copied()
-            } else {
-                keys.iter().filter(|key| after.is_none_or(|after| **key > after)).nth(n as usize - 1).copied()
-            };
-            after = answer.or(after);
-            let answer = answer.map(|key| key.to_string());
-            probes.answer(answer.as_ref().map(|key| [Some(key.as_bytes())]).as_ref().map(|row| &row[..])).expect("answer");
-        }
-        let chunks = probes.finish();
-        for key in -60..60 {
-            prop_assert_eq!(chunks.iter().filter(|chunk| holds(chunk, key)).count(), 1);
-        }
-        for chunk in &chunks {
-            let n_held = keys.iter().filter(|key| holds(chunk, i128::from(**key))).count();
-            prop_assert!(n_held <= n as usize);
-            prop_assert!(chunk.upper.is_some() || n_held == 0);
-        }
-    }
-}
-
 #[test]
-fn a_leading_enum_or_mixed_directions_prevent_seeking() {
+fn only_a_leading_set_of_many_members_prevents_seeking() {
+    let members = Vec::from_iter((0..11).map(|n| format!("'m{n}'"))).join(",");
     for (key, expected) in
-        [("a", true), ("a, e", true), ("a DESC, b DESC", true), ("e, a", false), ("a, b DESC", false)]
+        [("a, s", true), ("a DESC, b DESC", true), ("e, a", true), ("a, b DESC", true), ("s, a", false)]
     {
-        let table_def = table(&format!("CREATE TABLE t (a INT, b INT, e ENUM('x'), PRIMARY KEY ({key}))"));
-        assert_eq!(ChunkKey::of(&table_def).expect("key").is_seekable, expected, "{key}");
+        let copy = copy(&format!("CREATE TABLE t (a INT, b INT, e ENUM('x'), s SET({members}), PRIMARY KEY ({key}))"));
+        assert_eq!(copy.is_seekable(&Chunk::ALL), expected, "{key}");
     }
 }

@@ -47,8 +47,16 @@ pub(super) enum TextKind {
 
 /// What to select for a key, so that [`key_bound`] can read it.
 pub(super) fn key_list(table: &Table, key: &ChunkKey) -> Vec<String> {
-    let columns = key.columns.iter().filter_map(|index| table.columns.get(*index));
-    columns.map(|column| selected_value(table, column, TextKind::of(column, table, Dialect::MySql))).collect()
+    let value = |(column, prefix): (&Column, &Option<u32>)| {
+        let kind = TextKind::of(column, table, Dialect::MySql);
+        let whole = selected(column, kind);
+        let expression = match prefix {
+            Some(length) => format!("LEFT({whole},{length})"),
+            None => whole,
+        };
+        lossless(table, column, kind, expression)
+    };
+    key.columns.iter().filter_map(|index| table.columns.get(*index)).zip(&key.prefixes).map(value).collect()
 }
 
 /// How to read a key's own columns, as literals for the source.
@@ -62,7 +70,7 @@ pub(super) fn key_plans(table: &Table, key: &ChunkKey) -> Vec<TextColumn> {
         .collect()
 }
 
-pub(super) fn key_bound(columns: &[TextColumn], row: &[Option<&[u8]>]) -> Result<Bound, Error> {
+pub(super) fn key_bound(columns: &[TextColumn], row: &[Option<&[u8]>], descending: &[usize]) -> Result<Bound, Error> {
     if row.len() != columns.len() {
         return Err(Error::Answer { n_values: row.len(), n_columns: columns.len() });
     }
@@ -73,7 +81,7 @@ pub(super) fn key_bound(columns: &[TextColumn], row: &[Option<&[u8]>]) -> Result
             TextColumn::Constant(literal) => literals.push_literal(literal),
         }
     }
-    Ok(Bound { literals })
+    Ok(Bound { literals, descending: descending.to_vec() })
 }
 
 impl TextKind {
@@ -147,7 +155,11 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
 /// and may map several codes to one character. A string that would not survive the round trip is therefore returned as
 /// raw bytes, prefixed with [`RAW_MARK`].
 pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> String {
-    let name = selected(column, kind);
+    lossless(table, column, kind, selected(column, kind))
+}
+
+/// `name` is an expression with the type of `column`.
+fn lossless(table: &Table, column: &Column, kind: TextKind, name: String) -> String {
     let may_lose_bytes = |charset: &&str| {
         charset.eq_ignore_ascii_case("ascii")
             || matches!(Charset::parse(charset, Dialect::MySql), Charset::Other { .. })

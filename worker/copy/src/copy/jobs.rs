@@ -6,25 +6,36 @@ use dm_copy_plan::ledger::ChunkJob;
 use dm_model::TableName;
 use tokio_util::sync::CancellationToken;
 
-use super::{CopyRound, TableCopy, locked};
+use super::{CopyRound, LazySplit, TableCopy, locked};
 
 #[derive(Debug)]
 pub(crate) struct Jobs {
-    /// The chunks in [copy order](dm_copy_plan::order), and the table of the one that was taken last.
-    queue: Mutex<(VecDeque<ChunkJob>, Option<TableName>)>,
+    queue: Mutex<Queue>,
     expiry: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Queue {
+    /// The chunks in [copy order](dm_copy_plan::order).
+    jobs: VecDeque<ChunkJob>,
+    /// The table of the chunk that was taken last.
+    last: Option<TableName>,
+    /// A pair is cutting a range, whose rest comes next.
+    is_splitting: bool,
 }
 
 pub(super) enum Next<'a> {
     Job(Box<ChunkJob>, &'a TableCopy),
-    /// Other pairs are finishing a prerequisite of the next table.
+    /// A range to cut before it is copied. All other pairs wait until [`Jobs::end_split`].
+    Split(Box<ChunkJob>, &'a TableCopy, &'a LazySplit),
+    /// Other pairs are finishing a prerequisite of the next table, or cutting a range.
     Wait,
     End,
 }
 
 impl Jobs {
     pub(crate) fn new(jobs: VecDeque<ChunkJob>) -> Self {
-        Self { queue: Mutex::new((jobs, None)), expiry: CancellationToken::new() }
+        Self { queue: Mutex::new(Queue { jobs, last: None, is_splitting: false }), expiry: CancellationToken::new() }
     }
 
     /// Ends the round after at least one batch. Tables that need one view are finished first if they are begun.
@@ -41,7 +52,10 @@ impl Jobs {
     }
 
     pub(super) fn next<'a>(&self, round: &'a CopyRound) -> Next<'a> {
-        let (jobs, last) = &mut *locked(&self.queue);
+        let Queue { jobs, last, is_splitting } = &mut *locked(&self.queue);
+        if *is_splitting {
+            return Next::Wait;
+        }
         while let Some(job) = jobs.pop_front() {
             let (name, table) = (&job.row.table, &round.tables[&job.row.table]);
             let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !locked(&round.ledger).is_done(it)));
@@ -55,9 +69,23 @@ impl Jobs {
                 return Next::Wait;
             }
             *last = Some(name.clone());
-            return Next::Job(Box::new(job), table);
+            let split = table.split.as_ref().filter(|split| split.is_due(&job, &round.cell.throttle().copy));
+            *is_splitting = split.is_some();
+            return match split {
+                Some(split) => Next::Split(Box::new(job), table, split),
+                None => Next::Job(Box::new(job), table),
+            };
         }
         Next::End
+    }
+
+    /// Takes back the `rest` of the range in [`Next::Split`].
+    pub(super) fn end_split(&self, rest: Option<ChunkJob>) {
+        let mut queue = locked(&self.queue);
+        queue.is_splitting = false;
+        if let Some(rest) = rest {
+            queue.jobs.push_front(rest);
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads the chunks of a dump on several connections and stages their files. Each connection holds one file in memory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -22,6 +22,7 @@ use dm_dump::{
 use dm_feed::read_view;
 use dm_mysql::error_number;
 use dm_subtask::status::StatusCell;
+use dm_throttle::Limiter;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -30,7 +31,7 @@ use crate::{
     error::Error,
     options::CopyOptions,
     pages::{AfterRow, Pages},
-    source,
+    source::{self, splitter::Splitter},
 };
 
 pub(super) struct ChunkQueue {
@@ -38,16 +39,17 @@ pub(super) struct ChunkQueue {
     files: FileOptions,
     filter: Option<Condition>,
     tables: Vec<QueuedTable>,
-    /// The indexes of table and chunk.
-    jobs: Vec<(usize, usize)>,
-    next_job: AtomicUsize,
+    /// Indexes into `tables`, in the order in which they are dumped.
+    order: Vec<usize>,
     manifest: Mutex<BTreeMap<String, u64>>,
 }
 
 struct QueuedTable {
     source: SourceTable,
     dump: TableDump,
-    chunks: Vec<Chunk>,
+    splitter: Option<Splitter>,
+    /// The ranges that no reader has taken, each with its number. A reader holds the lock while it cuts the first one.
+    ranges: tokio::sync::Mutex<VecDeque<(usize, Chunk)>>,
     progress: Progress,
 }
 
@@ -55,12 +57,13 @@ struct QueuedTable {
 struct Progress {
     n_rows: AtomicU64,
     n_bytes: AtomicU64,
+    n_chunks: AtomicU64,
     n_chunks_done: AtomicU64,
     n_rows_done: AtomicU64,
 }
 
 impl ChunkQueue {
-    /// Splits the tables into chunks. Small tables come first, which shortens the time in which DDL on any of them
+    /// Plans the tables like the direct copy. Small tables come first, which shortens the time in which DDL on any of them
     /// would restart the dump.
     pub(super) async fn plan(
         reader: &mut Conn,
@@ -69,37 +72,38 @@ impl ChunkQueue {
         files: FileOptions,
         attempt: Arc<Attempt>,
     ) -> Result<Self, Error> {
-        let (mut tables, mut jobs) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
         for table in sources {
             let chunks = source::split(reader, &table.entry.name, &table.table_def, &table.entry, options).await?;
             read_view::release(reader).await.map_err(Error::Read)?;
-            jobs.extend((0..chunks.len()).map(|chunk_idx| (tables.len(), chunk_idx)));
             let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
-            tables.push(QueuedTable { source: table, dump, chunks, progress: Progress::default() });
+            let splitter = Splitter::new(&table.entry.name, &table.table_def, &table.entry, options);
+            let progress = Progress { n_chunks: AtomicU64::new(chunks.len() as u64), ..Progress::default() };
+            let ranges = tokio::sync::Mutex::new(chunks.into_iter().enumerate().collect());
+            tables.push(QueuedTable { source: table, dump, splitter, ranges, progress });
         }
-        jobs.sort_by_key(|(table_idx, _)| tables[*table_idx].chunks.len());
-        Ok(Self {
-            attempt,
-            files,
-            filter: options.filter.clone(),
-            tables,
-            jobs,
-            next_job: AtomicUsize::new(0),
-            manifest: Mutex::default(),
-        })
+        let mut order = Vec::from_iter(0..tables.len());
+        order.sort_by_key(|table_idx| {
+            let table: &QueuedTable = &tables[*table_idx];
+            (table.splitter.is_some(), table.progress.n_chunks.load(Relaxed))
+        });
+        Ok(Self { attempt, files, filter: options.filter.clone(), tables, order, manifest: Mutex::default() })
     }
 
     /// Dumps chunks until none is left.
     pub(super) async fn work(self: Arc<Self>, mut reader: Conn, cell: StatusCell) -> Result<(), Error> {
-        while let Some(&(table_idx, chunk_idx)) = self.jobs.get(self.next_job.fetch_add(1, Relaxed)) {
-            let table = &self.tables[table_idx];
-            if chunk_idx == 0 {
-                self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
+        let limiter = &cell.throttle().copy;
+        for table_idx in &self.order {
+            let table = &self.tables[*table_idx];
+            while let Some((chunk_idx, chunk)) = Box::pin(table.next_chunk(&mut reader, limiter)).await? {
+                if chunk_idx == 0 {
+                    self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
+                }
+                let pages = Pages::new(&table.dump, &chunk, self.filter.as_ref(), limiter);
+                let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
+                table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
+                table.progress.n_chunks_done.fetch_add(1, Relaxed);
             }
-            let pages = Pages::new(&table.dump, &table.chunks[chunk_idx], self.filter.as_ref(), &cell.throttle().copy);
-            let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
-            table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
-            table.progress.n_chunks_done.fetch_add(1, Relaxed);
         }
         let _closed = reader.disconnect().await;
         Ok(())
@@ -178,10 +182,26 @@ impl ChunkQueue {
 }
 
 impl QueuedTable {
+    /// Takes the next chunk and its number. A table with a splitter has at most one range, whose beginning is cut off.
+    async fn next_chunk(&self, reader: &mut Conn, limiter: &Limiter) -> Result<Option<(usize, Chunk)>, Error> {
+        let mut ranges = self.ranges.lock().await;
+        let Some((chunk_idx, mut chunk)) = ranges.pop_front() else { return Ok(None) };
+        if let Some(splitter) = &self.splitter
+            && splitter.should_split(&chunk, limiter)
+            && let Some(bound) = splitter.first_bound(reader, &chunk, limiter).await.map_err(Error::Read)?
+        {
+            let upper = chunk.upper.replace(bound.clone());
+            ranges.push_front((chunk_idx + 1, Chunk { lower: Some(bound), upper }));
+            self.progress.n_chunks.fetch_add(1, Relaxed);
+        }
+        Ok(Some((chunk_idx, chunk)))
+    }
+
     fn counts(&self) -> TableCounts {
         TableCounts {
             table: self.source.entry.name.clone(),
-            n_chunks: self.chunks.len() as u64,
+            n_chunks: self.progress.n_chunks.load(Relaxed),
+            is_split_lazily: self.splitter.is_some(),
             n_chunks_done: self.progress.n_chunks_done.load(Relaxed),
             n_rows_done: self.progress.n_rows_done.load(Relaxed),
             n_rows: self.progress.n_rows.load(Relaxed),

@@ -89,7 +89,7 @@ struct RunningRound {
 }
 
 enum Phase {
-    /// The task splits tables, or opens its view.
+    /// The task catches up, or opens its view.
     Preparing,
     Requested(Advance),
     /// With the stream's state once it has stopped.

@@ -1,6 +1,6 @@
 //! The key by which the copy splits a table, and whether replication can place a row in its ranges.
 
-use crate::table::{Column, DataType, IndexKind, IndexOn, Table};
+use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table};
 
 /// Whether DM can sort key values in the same order as the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,7 +13,8 @@ pub enum Order {
     Server,
 }
 
-/// The key by which a table is split into chunks: the primary key, or else the first NOT NULL unique key.
+/// The key by which a table is split into chunks: the first NOT NULL unique key of whole columns, or else a
+/// primary key with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkKey {
     /// Indexes into the table definition's columns, in the key's order.
@@ -21,37 +22,75 @@ pub struct ChunkKey {
     pub order: Order,
     /// The name of the index, as the server knows it.
     pub index: String,
-    /// Whether the server finds the next few rows after a key cheaply. It scans the index from its start for a range of
-    /// a leading ENUM or SET column, and sorts the whole range if the index mixes ASC and DESC.
-    pub is_seekable: bool,
+    /// For each of `columns`, the 191 of `url(191)`. The key's value is then `LEFT(url, 191)`.
+    pub prefixes: Vec<Option<u32>>,
+    /// The positions in the key of its DESC parts. Empty unless the index mixes ASC and DESC, because a server can
+    /// read any other index in ascending order.
+    pub descending: Vec<usize>,
 }
 
 impl ChunkKey {
     /// `None` if the table has no suitable key; it is then read in one scan.
     pub fn of(table: &Table) -> Option<Self> {
-        table.unique_keys().find_map(|index| {
-            let whole = index.parts.iter().all(|part| part.prefix.is_none());
-            let columns = index.parts.iter().map(|part| match &part.on {
-                IndexOn::Column(name) => table.column(name),
-                IndexOn::Expression(_) => None,
-            });
-            let columns = columns.collect::<Option<Vec<(usize, &Column)>>>().filter(|it| whole && !it.is_empty())?;
-            if columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
-                return None;
-            }
-            let not_null = columns.iter().all(|(_, column)| !column.nullable) || index.kind == IndexKind::Primary;
-            let order = match columns.as_slice() {
-                [(_, column)] if is_integer(&column.data_type) => Order::Integer,
-                columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
-                _ => Order::Server,
-            };
-            let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
-            let is_seekable = !matches!(columns.first()?.1.data_type, DataType::Enum { .. } | DataType::Set { .. })
-                && index.parts.iter().zip(index.parts.iter().skip(1)).all(|(a, b)| a.descending == b.descending);
-            let columns = columns.iter().map(|(at, _)| *at).collect();
-            not_null.then_some(Self { columns, order, index: name, is_seekable })
-        })
+        let whole = table.unique_keys().filter(|index| index.parts.iter().all(|part| part.prefix.is_none()));
+        let clustered = table.primary_key().into_iter().filter(|index| orders_rows_by_prefix(table, index));
+        whole.chain(clustered).find_map(|index| Self::of_index(table, index))
     }
+
+    /// Whether the index has only the beginning of a column. No ORDER BY can use such an index.
+    pub fn has_prefix(&self) -> bool {
+        self.prefixes.iter().any(Option::is_some)
+    }
+
+    fn of_index(table: &Table, index: &Index) -> Option<Self> {
+        let columns = index.parts.iter().map(|part| match &part.on {
+            IndexOn::Column(name) => table.column(name),
+            IndexOn::Expression(_) => None,
+        });
+        let columns = columns.collect::<Option<Vec<(usize, &Column)>>>().filter(|columns| !columns.is_empty())?;
+        let is_nullable = index.kind != IndexKind::Primary && columns.iter().any(|(_, column)| column.nullable);
+        if is_nullable || columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
+            return None;
+        }
+        let prefixes = Vec::from_iter(index.parts.iter().map(|part| part.prefix));
+        let order = match columns.as_slice() {
+            _ if prefixes.iter().any(Option::is_some) => Order::Server,
+            [(_, column)] if is_integer(&column.data_type) => Order::Integer,
+            columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
+            _ => Order::Server,
+        };
+        let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
+        let is_mixed = index.parts.iter().any(|part| !part.descending);
+        let descending = (0..index.parts.len()).filter(|at| is_mixed && index.parts[*at].descending).collect();
+        Some(Self { columns: columns.iter().map(|(at, _)| *at).collect(), order, index: name, prefixes, descending })
+    }
+}
+
+/// Whether a SELECT without ORDER BY returns the rows in the order of this primary key, which has a prefix. That holds
+/// for a clustered index in one partition. A CHAR or BINARY prefix is padded in the index, but not by LEFT().
+fn orders_rows_by_prefix(table: &Table, primary: &Index) -> bool {
+    let has_variable_length = |name: &str| {
+        table
+            .column(name)
+            .is_some_and(|(_, column)| is_variable_text(&column.data_type) || is_variable_binary(&column.data_type))
+    };
+    primary.parts.iter().any(|part| part.prefix.is_some())
+        && primary.parts.iter().all(|part| {
+            !part.descending
+                && (part.prefix.is_none() || matches!(&part.on, IndexOn::Column(name) if has_variable_length(name)))
+        })
+        && table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
+        && table.partitioning().is_empty()
+}
+
+fn is_variable_text(data_type: &DataType) -> bool {
+    use DataType as T;
+    matches!(data_type, T::VarChar { .. } | T::TinyText | T::Text | T::MediumText | T::LongText)
+}
+
+fn is_variable_binary(data_type: &DataType) -> bool {
+    use DataType as T;
+    matches!(data_type, T::VarBinary { .. } | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob)
 }
 
 /// MariaDB pads a CHAR with a NO PAD collation in the index, but not in comparisons. So neither `k <= 'a\t'` nor
@@ -90,7 +129,7 @@ pub fn can_locate(table: &Table) -> bool {
 /// be placed.
 pub fn comparisons(table: &Table) -> Option<Vec<(usize, Option<Cast>)>> {
     let key = ChunkKey::of(table).filter(|key| !is_ambiguous(table, key))?;
-    key.columns.iter().map(|at| comparison(table, *at)).collect()
+    key.columns.iter().zip(&key.prefixes).map(|(at, prefix)| comparison(table, *at, *prefix)).collect()
 }
 
 /// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a tracked definition may
@@ -98,14 +137,18 @@ pub fn comparisons(table: &Table) -> Option<Vec<(usize, Option<Cast>)>> {
 fn is_ambiguous(table: &Table, key: &ChunkKey) -> bool {
     let others = || table.indexes.iter().filter(|index| index.name != key.index).cloned().collect();
     table.index(&key.index).is_some_and(|index| index.kind != IndexKind::Primary)
-        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some()
+        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some_and(|other| !other.has_prefix())
 }
 
-fn comparison(table: &Table, at: usize) -> Option<(usize, Option<Cast>)> {
+fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, Option<Cast>)> {
     // A generated value changes with other columns, even in a DDL or a cascade.
     let column = table.columns.get(at).filter(|column| column.generated.is_none())?;
     let cast_as = |name: &str| Some(("CAST(".to_owned(), format!(" AS {name})")));
     let cast = match &column.data_type {
+        binary if prefix.is_some() && is_variable_binary(binary) => {
+            prefix.map(|n_bytes| ("LEFT(".to_owned(), format!(",{n_bytes})")))
+        }
+        text if prefix.is_some() && is_variable_text(text) => Some(text_cast(table, at, prefix)?),
         known if has_known_order(known) => None,
         // Their bounds are numbers. The 64th member of a SET is a sign bit in comparisons.
         DataType::Enum { .. } | DataType::Bit { .. } => None,
@@ -115,18 +158,23 @@ fn comparison(table: &Table, at: usize) -> Option<(usize, Option<Cast>)> {
         DataType::Uuid => cast_as("UUID"),
         DataType::Inet4 => cast_as("INET4"),
         DataType::Inet6 => cast_as("INET6"),
-        DataType::Char { .. } | DataType::VarChar { .. } => {
-            let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
-            let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-            if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
-                return None;
-            }
-            // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
-            let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-            Some((format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")))
-        }
+        DataType::Char { .. } | DataType::VarChar { .. } => Some(text_cast(table, at, None)?),
         // FLOAT(M,D) is compared with a tolerance, and TEXT is sorted by a prefix.
         _ => return None,
     };
     Some((at, cast))
+}
+
+fn text_cast(table: &Table, at: usize, prefix: Option<u32>) -> Option<Cast> {
+    let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
+    let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
+        return None;
+    }
+    // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
+    let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+    Some(match prefix {
+        Some(n_chars) => (format!("LEFT(CONVERT(_{charset} "), format!(" USING {charset}),{n_chars}){collate}")),
+        None => (format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")),
+    })
 }

@@ -118,8 +118,7 @@ impl Key {
 
     fn is_above(&self, bound: &Bound) -> Option<bool> {
         for (at, column) in self.locator.columns.iter().enumerate() {
-            let order =
-                column.cast.is_none().then(|| compare_literals(self.literals.get(at), bound.literals.get(at)))?;
+            let order = column.cast.is_none().then(|| self.compare(bound, at))?;
             if order.is_ne() {
                 return Some(order.is_gt());
             }
@@ -127,12 +126,18 @@ impl Key {
         Some(false)
     }
 
+    /// The order of key and bound in a column that DM compares itself.
+    fn compare(&self, bound: &Bound, at: usize) -> Ordering {
+        let order = compare_literals(self.literals.get(at), bound.literals.get(at));
+        if bound.descending.contains(&at) { order.reverse() } else { order }
+    }
+
     /// The expression `key > bound`, for the key's columns from `at` on.
     fn above(&self, bound: &Bound, at: usize) -> Vec<u8> {
         let Some(column) = self.locator.columns.get(at) else { return b"0".to_vec() };
         let (own, limit, rest) = (self.literals.get(at), bound.literals.get(at), self.above(bound, at + 1));
         let Some((before, after)) = &column.cast else {
-            return match compare_literals(own, limit) {
+            return match self.compare(bound, at) {
                 Ordering::Less => b"0".to_vec(),
                 Ordering::Equal => rest,
                 Ordering::Greater => b"1".to_vec(),
@@ -142,10 +147,11 @@ impl Key {
         // MySQL converts a string to TIME only for the comparison with a column.
         let limit = if column.plan.charset().is_some() { limit.to_vec() } else { cast(limit) };
         let is = |operator: &[u8]| [b"(", &cast(own)[..], operator, &limit, b")"].concat();
+        let later: &[u8] = if bound.descending.contains(&at) { b"<" } else { b">" };
         match &rest[..] {
-            b"0" => is(b">"),
-            b"1" => is(b">="),
-            rest => [b"(", &is(b">")[..], b" OR ", &is(b"="), b" AND ", rest, b")"].concat(),
+            b"0" => is(later),
+            b"1" => is(&[later, b"="].concat()),
+            rest => [b"(", &is(later)[..], b" OR ", &is(b"="), b" AND ", rest, b")"].concat(),
         }
     }
 }

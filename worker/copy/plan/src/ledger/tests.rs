@@ -69,6 +69,22 @@ fn adjacent_chunks_form_one_range_that_a_new_copy_keeps() {
 }
 
 #[test]
+fn a_cut_changes_no_coverage_and_its_parts_join_again() {
+    let mut ledger = plan();
+    set(&mut ledger, 0, ChunkState::Done, None, 100);
+    set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
+    let mut job = ledger.jobs(&table()).unwrap().remove(0);
+    let mut rest = job.split_off(Bound::of_integer(17), 4);
+    [job.take_rows(), rest.take_rows()].concat().into_iter().for_each(|row| ledger.put(row));
+    assert_covers(&ledger, &[(None, Some(14))]);
+    assert!(ledger.has_reached(&job) && !ledger.has_reached(&rest));
+    set(&mut ledger, rest.row.chunk, ChunkState::Done, None, 200);
+    assert_covers(&ledger, &[(None, Some(14)), (Some(17), Some(20))]);
+    set(&mut ledger, job.row.chunk, ChunkState::Done, None, 200);
+    assert_covers(&ledger, &[(None, Some(20))]);
+}
+
+#[test]
 fn a_chunk_that_lacks_only_its_checkpoint_is_whole() {
     let mut ledger = plan();
     set(&mut ledger, 0, ChunkState::Copying, Some(10), 100);

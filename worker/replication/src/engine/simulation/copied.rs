@@ -88,7 +88,7 @@ impl SimulatedCopy {
         let bound = |key: &Vec<Datum>| {
             let mut literals = LiteralRow::default();
             key.iter().for_each(|value| literals.push_literal(value.literal().as_bytes()));
-            Bound { literals }
+            Bound { literals, descending: Vec::new() }
         };
         let range = |it: &Planned| Chunk { lower: it.lower.as_ref().map(bound), upper: it.upper.as_ref().map(bound) };
         let coverage = |(source, chunks): (&SourceTable, &Vec<Planned>)| {

@@ -50,8 +50,8 @@ pub(super) struct RoundTask {
 impl RoundTask {
     /// Returns whether the copy has advanced.
     pub(super) async fn run(self) -> Result<bool, EarlyEnd> {
-        let mut round = Round::new(&self.copier, &self.ownership, &self.stop, self.kind)?;
-        let reached = self.stop.drain.run_until_cancelled(Box::pin(self.reach_view(&mut round))).await;
+        let round = Round::new(&self.copier, &self.ownership, &self.stop, self.kind)?;
+        let reached = self.stop.drain.run_until_cancelled(Box::pin(self.reach_view(&round))).await;
         let Some((view, Permit { tables, rows })) = reached.ok_or(EarlyEnd::End(UnitEnd::Drained))?? else {
             info!("replication has not reached the view exactly and in time; the copy needs another one");
             return Ok(false);
@@ -61,8 +61,7 @@ impl RoundTask {
         copied
     }
 
-    async fn reach_view(&self, round: &mut Round<'_>) -> Result<Option<(View, Permit)>, EarlyEnd> {
-        round.split_unplanned(&self.tables).await?;
+    async fn reach_view(&self, round: &Round<'_>) -> Result<Option<(View, Permit)>, EarlyEnd> {
         let source = &self.ownership.source;
         for _ in 0..MAX_CATCH_UPS {
             let (since, location) = (Instant::now(), source.end_of_log().await?);

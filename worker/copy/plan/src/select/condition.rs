@@ -1,0 +1,192 @@
+//! Writes the bounds of a chunk as conditions that MySQL and MariaDB execute as ranges of the key's index.
+//!
+//! Each condition has the value of the lexicographic comparison of key and bound, which the
+//! [`Locator`](crate::coverage::Locator) computes too. All other terms only steer the optimizer.
+
+use std::cmp::Ordering;
+
+use dm_ddl::table::{Column, DataType, Table};
+use dm_model::name::quote_identifier;
+
+use crate::{Chunk, ChunkKey, bound::Bound};
+
+/// The largest value of an ENUM or SET whose ranges are written as lists. A SET of ten members has it.
+const MAX_LISTED: u64 = 1023;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    Less,
+    AtMost,
+    Equal,
+    AtLeast,
+    Greater,
+}
+
+/// A column of the key, and the bound's value of it.
+struct Part<'a> {
+    column: &'a Column,
+    prefix: Option<u32>,
+    is_descending: bool,
+    literal: &'a [u8],
+}
+
+/// The conditions for the lower and the upper bound. That of a missing bound is empty.
+pub(super) fn of_chunk(table: &Table, key: &ChunkKey, chunk: &Chunk) -> [Vec<u8>; 2] {
+    use Operator::{AtLeast, AtMost, Greater, Less};
+    [(&chunk.lower, [AtLeast, Greater, Greater]), (&chunk.upper, [AtMost, Less, AtMost])].map(|(bound, operators)| {
+        bound.as_ref().map(|bound| of_bound(table, key, bound, operators)).unwrap_or_default()
+    })
+}
+
+/// Whether the server can seek to a value of this column in an index.
+pub(super) fn has_ranges(column: &Column) -> bool {
+    largest_member_value(column).is_none_or(|largest| largest <= MAX_LISTED)
+}
+
+/// `last` compares the last column, and `strict` the others. A separate comparison of the first column, with `first`,
+/// makes sure that every optimizer recognizes a range.
+fn of_bound(table: &Table, key: &ChunkKey, bound: &Bound, [first, strict, last]: [Operator; 3]) -> Vec<u8> {
+    let columns = key.columns.iter().filter_map(|at| table.columns.get(*at)).zip(&key.prefixes);
+    let parts = Vec::from_iter(columns.enumerate().map(|(at, (column, prefix))| Part {
+        column,
+        prefix: *prefix,
+        is_descending: bound.descending.contains(&at),
+        literal: bound.literals.get(at),
+    }));
+    let leading = match parts.as_slice() {
+        [] => return Vec::new(),
+        [only] => return only.compare(last),
+        [leading, ..] => leading.compare(first),
+    };
+    let mut alternatives = Vec::new();
+    for (at, part) in parts.iter().enumerate() {
+        let mut terms = Vec::from_iter(parts[..at].iter().map(|earlier| earlier.compare(Operator::Equal)));
+        terms.push(part.compare(if at + 1 == parts.len() { last } else { strict }));
+        alternatives.push(terms);
+    }
+    let mut range = vec![vec![leading, any_of(&alternatives)]];
+    if needs_opaque_terms(table, &parts) {
+        let plain = parts.iter().filter(|part| part.prefix.is_none() && largest_member_value(part.column).is_none());
+        range.extend(plain.map(|part| vec![part.compare(Operator::Less), part.compare(Operator::Greater)]));
+    }
+    any_of(&range)
+}
+
+/// Whether the condition needs the alternative `c<5 AND c>5`. It is false, and the range optimizer discards it, but it
+/// keeps the rest of the server from drawing two harmful conclusions:
+///
+/// - If only one member of an ENUM or SET is left, the server takes the column for a constant, and sorts all its rows.
+/// - Partitions by TO_DAYS() or TO_SECONDS() are pruned wrongly near an invalid date: neither `d = '2024-02-30'` nor
+///   `d < '2024-03-01'` finds that day, which is stored with March 1.
+fn needs_opaque_terms(table: &Table, parts: &[Part<'_>]) -> bool {
+    let counts_days = || {
+        let partitioning = table.partitioning().to_lowercase();
+        partitioning.contains("to_days") || partitioning.contains("to_seconds")
+    };
+    parts.iter().any(|part| largest_member_value(part.column).is_some())
+        || (parts.iter().any(Part::is_near_turn_of_month) && counts_days())
+}
+
+/// `((a AND b) OR (c))`.
+fn any_of(alternatives: &[Vec<Vec<u8>>]) -> Vec<u8> {
+    let conjunctions = Vec::from_iter(alternatives.iter().map(|terms| terms.join(&b" AND "[..])));
+    match conjunctions.as_slice() {
+        [only] => [b"(", only.as_slice(), b")"].concat(),
+        several => [b"((", several.join(&b") OR ("[..]).as_slice(), b"))"].concat(),
+    }
+}
+
+/// `None` unless the column is an ENUM or a SET.
+fn largest_member_value(column: &Column) -> Option<u64> {
+    match &column.data_type {
+        DataType::Enum { members } => Some(members.len() as u64),
+        DataType::Set { members } if members.len() < 64 => Some((1_u64 << members.len()) - 1),
+        DataType::Set { .. } => Some(u64::MAX),
+        _ => None,
+    }
+}
+
+impl Part<'_> {
+    /// `operator` refers to the order of the key, in which a descending column has its large values first.
+    fn compare(&self, operator: Operator) -> Vec<u8> {
+        let operator = if self.is_descending { operator.mirrored() } else { operator };
+        let name = quote_identifier(&self.column.name);
+        let plain = |left: &str| [left.as_bytes(), operator.sql().as_bytes(), self.literal].concat();
+        match self.prefix {
+            // An upper bound cannot limit the scan: longer values with the bound as their prefix would be lost.
+            Some(length) if operator.accepts(Ordering::Less) => plain(&format!("LEFT({name},{length})")),
+            Some(length) => [self.seek_to_prefix(&name), plain(&format!("LEFT({name},{length})"))].join(&b" AND "[..]),
+            None => self.list(&name, operator).unwrap_or_else(|| plain(&name)),
+        }
+    }
+
+    /// The servers find ENUM and SET values in an index only by equality, so a range is the list of its values.
+    fn list(&self, name: &str, operator: Operator) -> Option<Vec<u8>> {
+        let largest = largest_member_value(self.column).filter(|_| has_ranges(self.column))?;
+        let bound: u64 = std::str::from_utf8(self.literal).ok()?.parse().ok()?;
+        let values = (0..=largest).filter(|value| operator.accepts(value.cmp(&bound)));
+        let values = Vec::from_iter(values.map(|value| value.to_string()));
+        Some(if values.is_empty() {
+            b"FALSE".to_vec()
+        } else {
+            format!("{name} IN ({})", values.join(",")).into_bytes()
+        })
+    }
+
+    /// A range of the index that has all values whose prefix is at least the bound. LIKE adds those that begin with the
+    /// bound and yet sort before it, as `'a\t'` does before `'a'` in a PAD SPACE collation.
+    fn seek_to_prefix(&self, name: &str) -> Vec<u8> {
+        let pieces: [&[u8]; 9] = [
+            b"(",
+            name.as_bytes(),
+            b">=",
+            self.literal,
+            b" OR ",
+            name.as_bytes(),
+            b" LIKE CONCAT(REPLACE(REPLACE(REPLACE(",
+            self.literal,
+            b",'!','!!'),'%','!%'),'_','!_'),'%') ESCAPE '!')",
+        ];
+        pieces.concat()
+    }
+
+    /// Whether the value is a date from the 29th to the 3rd, the days to which an invalid date is close.
+    fn is_near_turn_of_month(&self) -> bool {
+        // The literal begins with `'2024-02-30`.
+        let day = self.literal.get(9..11).and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<u8>().ok());
+        matches!(self.column.data_type, DataType::Date | DataType::DateTime { .. })
+            && day.is_some_and(|day| !(4..29).contains(&day))
+    }
+}
+
+impl Operator {
+    fn mirrored(self) -> Self {
+        match self {
+            Self::Less => Self::Greater,
+            Self::AtMost => Self::AtLeast,
+            Self::Equal => Self::Equal,
+            Self::AtLeast => Self::AtMost,
+            Self::Greater => Self::Less,
+        }
+    }
+
+    fn accepts(self, order: Ordering) -> bool {
+        match self {
+            Self::Less => order.is_lt(),
+            Self::AtMost => order.is_le(),
+            Self::Equal => order.is_eq(),
+            Self::AtLeast => order.is_ge(),
+            Self::Greater => order.is_gt(),
+        }
+    }
+
+    fn sql(self) -> &'static str {
+        match self {
+            Self::Less => "<",
+            Self::AtMost => "<=",
+            Self::Equal => "=",
+            Self::AtLeast => ">=",
+            Self::Greater => ">",
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Cuts the next chunk off a large range of keys when a pair is about to copy it (ADR 103).
+//!
+//! The cut is stored before either part is copied. It changes no covered range, so a crash at any point is harmless.
+
+use std::{collections::BTreeSet, sync::Mutex};
+
+use dm_copy_plan::ledger::ChunkJob;
+use dm_store::fence::chunk as checkpoint;
+use dm_subtask::{
+    end::{EarlyEnd, UnitEnd},
+    target::writer::Writer,
+};
+use dm_throttle::Limiter;
+use mysql_async::Conn;
+
+use super::{CopyRound, PairEnd, locked};
+use crate::{error::Error, source::splitter::Splitter};
+
+/// The splitting of one table in one round.
+#[derive(Debug)]
+pub(crate) struct LazySplit {
+    splitter: Splitter,
+    numbers: Mutex<Numbers>,
+}
+
+#[derive(Debug)]
+struct Numbers {
+    /// The chunks that may have more rows than a chunk should.
+    unscanned: BTreeSet<u32>,
+    /// The highest number that a chunk of the table has, stored or not.
+    last: u32,
+}
+
+impl LazySplit {
+    pub(crate) fn new(splitter: Splitter, unscanned: BTreeSet<u32>, last_number: u32) -> Self {
+        Self { splitter, numbers: Mutex::new(Numbers { unscanned, last: last_number }) }
+    }
+
+    pub(super) fn is_due(&self, job: &ChunkJob, limiter: &Limiter) -> bool {
+        let is_unscanned = locked(&self.numbers).unscanned.contains(&job.row.chunk);
+        is_unscanned && self.splitter.should_split(&job.chunk, limiter)
+    }
+
+    /// Shortens `job` to one chunk, and returns the rest if there is any. After an error, `job` must not be copied.
+    pub(super) async fn cut(
+        &self,
+        round: &CopyRound,
+        job: &mut ChunkJob,
+        reader: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<Option<ChunkJob>, PairEnd> {
+        let found = tokio::select! {
+            biased;
+            () = round.stop.requested() => return Err(PairEnd::Drained),
+            found = self.splitter.first_bound(reader, &job.chunk, &round.cell.throttle().copy) => found,
+        };
+        let Some(bound) = found.map_err(|error| PairEnd::ReaderLost(Error::Read(error)))? else { return Ok(None) };
+        let mut rest = job.split_off(bound, self.next_number());
+        let rows = [job.take_rows(), rest.take_rows()].concat();
+        let statements = Vec::from_iter(rows.iter().map(|row| checkpoint::put(&round.target, row)));
+        writer.write(&statements).await.map_err(|refusal| match refusal.into_early_end() {
+            EarlyEnd::End(UnitEnd::Drained) => PairEnd::Drained,
+            early_end => PairEnd::Left(early_end),
+        })?;
+        let mut ledger = locked(&round.ledger);
+        rows.into_iter().for_each(|row| ledger.put(row));
+        Ok(Some(rest))
+    }
+
+    /// The number for the rest of a range that was cut.
+    fn next_number(&self) -> u32 {
+        let mut numbers = locked(&self.numbers);
+        let next = numbers.last + 1;
+        numbers.last = next;
+        numbers.unscanned.insert(next);
+        next
+    }
+}
