@@ -6,10 +6,11 @@ use dm_tests::{Pair, ServerKind, subtask::Run};
 use super::{N_ROWS, SHORT, next_round, servers, start, until};
 
 const KEEP_DELETED: &str = "filters: {f: {schema-pattern: app, events: [delete, truncate table], action: Ignore}}";
+const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
 const HAS_FIRST_ROW: &str = "SELECT COUNT(*) FROM app.t WHERE id = 1";
 
 async fn archive() -> Result<Pair> {
-    servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", "id INT PRIMARY KEY, v INT", "n, 0")]).await
+    servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("t", COLUMNS, "n, 0")]).await
 }
 
 fn reports(run: &Run, text: &str) -> bool {
@@ -24,7 +25,7 @@ async fn a_join_table_has_rounds_until_cascades_have_restarted_it_twice() -> Res
     const RESTARTS: &str = "SELECT COUNT(*) FROM dm_meta.dm_copy_incident WHERE src_table = 'a_join'";
     let tables = [("z_post", "id INT PRIMARY KEY, v INT", "n, 0"), ("a_join", JOIN, "n, n % 7")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
-    let is_partly_copied = format!("{CHUNKS} AND last_key IS NOT NULL");
+    let is_partly_copied = format!("{CHUNKS} AND row_count > 0");
 
     let run = start(&mut pair, 100, SHORT, "").await?;
     until(&pair, &run, &is_partly_copied).await?;
@@ -70,15 +71,19 @@ async fn filters_hold_for_rows_that_the_copy_has_not_reached() -> Result<()> {
     Ok(())
 }
 
+/// MariaDB can read an older view after an instant ALTER. MySQL refuses that, so DM can only report the loss.
 #[tokio::test]
 async fn a_new_column_loses_no_archived_row_silently() -> Result<()> {
-    let mut pair = archive().await?;
-    let run = start(&mut pair, 1500, &format!("threads: 1, {SHORT}"), KEEP_DELETED).await?;
-    until(&pair, &run, HAS_FIRST_ROW).await?;
-    pair.on_source(&["ALTER TABLE app.t ADD w INT", "DELETE FROM app.t WHERE id % 10 = 0"]).await?;
-    pair.settle(&run).await?;
-    let n_rows = pair.target.number("SELECT COUNT(*) FROM app.t").await?;
-    ensure!(n_rows == u64::from(N_ROWS) || reports(&run, "may be missing"), "{n_rows}");
+    for source in [ServerKind::MariaDb, ServerKind::MySql] {
+        let mut pair = servers(source, ServerKind::MariaDb, true, &[("t", COLUMNS, "n, 0")]).await?;
+        let run = start(&mut pair, 2000, &format!("threads: 1, {SHORT}"), KEEP_DELETED).await?;
+        until(&pair, &run, HAS_FIRST_ROW).await?;
+        pair.on_source(&["ALTER TABLE app.t ADD w INT DEFAULT 5", "DELETE FROM app.t WHERE id % 10 = 0"]).await?;
+        pair.settle(&run).await?;
+        let n_rows = pair.target.number("SELECT COUNT(*) FROM app.t WHERE w = 5").await?;
+        let is_reported = matches!(source, ServerKind::MySql) && reports(&run, "may be missing");
+        ensure!(n_rows == u64::from(N_ROWS) || is_reported, "{source:?}: {n_rows}");
+    }
     Ok(())
 }
 

@@ -87,6 +87,8 @@ pub(super) struct TableCopy {
     pub(super) one_view: Option<TableName>,
     /// Set if the table is split while it is copied.
     pub(super) split: Option<LazySplit>,
+    /// Its filters only hold if the view stays open until it is copied.
+    pub(super) needs_first_view: bool,
 }
 
 /// What all pairs of connections of a round share.
@@ -318,7 +320,7 @@ async fn read_page(
     tx: &mut BatchSender,
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
-    Box::pin(round.ddl_guard.lock(reader, &chunk.table, &table.identity)).await?;
+    Box::pin(round.ddl_guard.lock(reader, &chunk.table, table)).await?;
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {

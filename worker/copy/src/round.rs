@@ -208,6 +208,7 @@ impl<'a> Round<'a> {
             prerequisites: self.order.prerequisites(name).cloned().collect(),
             one_view: self.needs_one_view(name, table_def).then(|| self.order.group(name).clone()),
             split: None,
+            needs_first_view: self.order.needs_first_view(name),
         })
     }
 
@@ -274,7 +275,7 @@ impl<'a> Round<'a> {
             pairs.spawn(pair(Arc::clone(round), reader, self.writer(index)?));
         }
         let (ownership, is_limited) = (self.ownership, self.follows_binlog);
-        let filtered = Vec::from_iter(round.tables.keys().filter(|name| self.order.needs_first_view(name)));
+        let filtered = Vec::from_iter(round.tables.keys().filter(|name| round.tables[*name].needs_first_view));
         let expiry = Box::pin(async {
             let reached = view_limit::reached(ownership, view.opened_at).await;
             view_limit::wait_for_filtered(round, filtered).await;

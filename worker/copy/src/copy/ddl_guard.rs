@@ -7,7 +7,7 @@ use dm_feed::{Source, ddl_watch::DdlWatch};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::ReadEnd;
+use super::{ReadEnd, TableCopy};
 use crate::{
     error::Error,
     identity::{CreateTimes, IdCheck, TableIdentity},
@@ -31,13 +31,18 @@ impl DdlGuard {
         &self,
         reader: &mut Conn,
         table: &TableName,
-        identity: &TableIdentity,
+        TableCopy { identity, needs_first_view, .. }: &TableCopy,
     ) -> Result<(), ReadEnd> {
         let is_same = match self {
             Self::Binlog(watch) => {
                 reader.query_drop(format!("SELECT 1 FROM {table} WHERE FALSE")).await.map_err(ReadEnd::of)?;
                 let logged = watch.catch_up().await.map_err(|report| ReadEnd::Lost(Error::DdlWatch(report)))?;
-                !logged.may_have_changed(table)
+                // A filtered table keeps its view as long as the server allows. Replication adds the columns later.
+                if *needs_first_view {
+                    !logged.may_have_changed_old_columns(table)
+                } else {
+                    !logged.may_have_changed(table)
+                }
             }
             Self::Identities(create_times, ids) => {
                 let has_same_time = match create_times.is_same(reader, table, identity).await {

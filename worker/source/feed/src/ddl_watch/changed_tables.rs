@@ -5,13 +5,20 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::{ParseContext, StatementKind, Treatment, parse_from_source, split, statement::TableRole};
+use dm_ddl::{
+    ParseContext, Statement, StatementKind, Treatment,
+    alter::Change,
+    parse_from_source, split,
+    statement::{Body, TableRole},
+};
 use dm_model::TableName;
 
 /// All names and texts are in lower case.
 #[derive(Debug, Default)]
 pub(super) struct ChangedTables {
     tables: BTreeSet<TableName>,
+    /// The tables of statements that only add columns. These statements do not count for `tables`.
+    with_new_columns: BTreeSet<TableName>,
     dropped_schemas: BTreeSet<String>,
     /// Statements that cannot be parsed, or whose names depend on the client's charset.
     uncertain: BTreeSet<String>,
@@ -37,11 +44,18 @@ impl ChangedTables {
             self.dropped_schemas.extend(dropped.map(str::to_lowercase));
             let changed =
                 piece.tables().filter(|(role, _)| !matches!(role, TableRole::LikeSource | TableRole::ForeignKeyParent));
-            self.tables.extend(changed.map(|(_, table)| lower_case(&table)));
+            let tables =
+                if only_adds_columns(piece.statement()) { &mut self.with_new_columns } else { &mut self.tables };
+            tables.extend(changed.map(|(_, table)| lower_case(&table)));
         }
     }
 
     pub(super) fn may_contain(&self, table: &TableName) -> bool {
+        self.with_new_columns.contains(&lower_case(table)) || self.may_have_other_change(table)
+    }
+
+    /// As [`may_contain`](Self::may_contain), without the statements that only add columns.
+    pub(super) fn may_have_other_change(&self, table: &TableName) -> bool {
         let table = lower_case(table);
         let may_name = |sql: &str, name: &str| sql.contains(name) || (!name.is_ascii() && !sql.is_ascii());
         let may_change = |sql: &String| {
@@ -52,6 +66,11 @@ impl ChangedTables {
             || self.dropped_schemas.contains(&table.schema)
             || self.uncertain.iter().any(may_change)
     }
+}
+
+fn only_adds_columns(statement: &Statement) -> bool {
+    let Body::AlterTable(alter) = &statement.body else { return false };
+    !alter.ignore && alter.clauses.iter().all(|clause| matches!(clause.change, Change::AddColumn { .. } | Change::Hint))
 }
 
 fn lower_case(name: &TableName) -> TableName {
@@ -84,6 +103,19 @@ mod tests {
             let mut found = vec!["events", "archive", "café"];
             found.retain(|table| changed.may_contain(&TableName::new("shop", *table)));
             assert_eq!(found.join(" "), expected, "{}", String::from_utf8_lossy(sql));
+        }
+    }
+
+    #[test]
+    fn new_columns_are_distinguished_from_other_changes() {
+        for (sql, is_other) in [
+            ("ALTER TABLE t ADD a INT, ADD b INT FIRST, ALGORITHM = INSTANT", false),
+            ("ALTER TABLE t DROP a, ADD a INT", true),
+            ("ALTER IGNORE TABLE t ADD a INT UNIQUE", true),
+        ] {
+            let (mut changed, table) = (ChangedTables::default(), TableName::new("shop", "t"));
+            changed.add(sql.as_bytes(), "shop", &ParseContext::default());
+            assert_eq!((changed.may_contain(&table), changed.may_have_other_change(&table)), (true, is_other), "{sql}");
         }
     }
 }
