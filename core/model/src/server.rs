@@ -1,12 +1,14 @@
-//! What DM knows about a database server: its settings, its identity and the managed service that runs it, and which
-//! settings DM requires.
+//! What DM knows about a database server: its settings, its identity and the managed service that runs it, which
+//! settings DM requires, and how many transactions it should run at once.
 
 pub mod check;
+mod concurrency;
 mod facts;
 mod provider;
 mod run;
 
 pub use self::{
+    concurrency::Concurrency,
     facts::{Platform, ServerFacts, ServerIdentity},
     provider::Provider,
     run::ServerRun,

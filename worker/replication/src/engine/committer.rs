@@ -15,7 +15,7 @@ use std::{
 };
 
 use dm_fence::{CommittedAbove, SequenceNumber};
-use dm_model::UnixMillis;
+use dm_model::{UnixMillis, server::Concurrency};
 use dm_row::literal::Dialect;
 use dm_schema::{ObsoleteVersions, StoredTableDef, schema_versions::SchemaVersions};
 
@@ -29,7 +29,7 @@ use crate::{
     apply::{
         appliers::Appliers,
         batch::Metadata,
-        concurrency::{self, Concurrency},
+        concurrency,
         graph::{Graph, Relaxed, TransactionLoad},
         watermark::{TransactionOutcome, Watermark},
     },
