@@ -21,6 +21,7 @@ pub mod sync;
 pub mod tables;
 pub mod throttle;
 pub mod validation;
+pub mod writers;
 
 use std::{
     io::Write,
@@ -73,6 +74,8 @@ pub enum Part {
     Cascades,
     /// The full copy.
     Snapshot,
+    /// The full copy into a target with slow statements: the default number of writers beside fixed numbers.
+    Writers,
     /// Decoding a binlog of 300 MB, and recorded events beside the library's decoder.
     Decode,
     /// How closely the rate limits are kept.
@@ -183,6 +186,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Hot2 => sync::run(options, &data, Load::Hot, 2, out, &mut verdicts).await?,
             Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
+            Part::Writers => Box::pin(writers::run(options, out, &mut verdicts)).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
             Part::ProxyCutover => Box::pin(proxy::cutovers::run(options, out, &mut verdicts)).await?,
