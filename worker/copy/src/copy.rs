@@ -1,10 +1,11 @@
-//! Copies chunks. Each chunk has one source connection and one applier, connected by a channel of a few transactions.
+//! Copies chunks. Each chunk has a reader and an applier, connected by a channel of a few transactions.
 //!
 //! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the transaction of its rows,
 //! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
 //! copied.
 //!
-//! An applier and its source connection form a *pair*. All pairs of a round read the same consistent view.
+//! An applier and its reader form a *pair*. All pairs of a round read the same consistent view, whose connections they
+//! borrow from [`Readers`]. The [`WriteLimit`] decides how many pairs work.
 //!
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
 //! taken over.
@@ -13,10 +14,11 @@ mod ddl_guard;
 mod duplicates;
 mod jobs;
 mod lazy_split;
+mod readers;
 mod segments;
 mod shared_scan;
-
 mod small_chunks;
+mod write_limit;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,13 +49,14 @@ use dm_subtask::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 pub(super) use self::{
-    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, lazy_split::LazySplit, segments::SegmentQueue,
-    shared_scan::SharedScans,
+    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, lazy_split::LazySplit, readers::Readers,
+    segments::SegmentQueue, shared_scan::SharedScans, write_limit::WriteLimit,
 };
-use self::{jobs::Next, small_chunks::SmallChunks};
+use self::{jobs::Next, readers::Lease, small_chunks::SmallChunks};
 use crate::{
     error::Error,
     identity::TableIdentity,
@@ -89,6 +92,17 @@ pub(super) struct TableCopy {
     pub(super) split: Option<LazySplit>,
     /// Its filters only hold if the view stays open until it is copied.
     pub(super) needs_first_view: bool,
+    /// The source's estimate of a row's size; 0 if it has none.
+    pub(super) row_bytes: u64,
+}
+
+impl TableCopy {
+    /// How many rows an empty queue can be expected to take.
+    fn n_queued_rows(&self, n_shrinks: u32) -> u64 {
+        // The margin is for rows that are larger than estimated.
+        let n_fitting = (TRANSACTION_BYTES * QUEUE / 4 * 3) as u64 / self.row_bytes.max(1);
+        (n_fitting.min((TRANSACTION_ROWS * QUEUE) as u64) / 4_u64.pow(n_shrinks)).max(1)
+    }
 }
 
 /// What all pairs of connections of a round share.
@@ -107,6 +121,9 @@ pub(super) struct CopyRound {
     pub(super) n_shrinks: u32,
     pub(super) scans: SharedScans,
     pub(super) jobs: Jobs,
+    pub(super) write_limit: Arc<WriteLimit>,
+    /// Cancelled when a pair has ended. The pairs above the write limit then stop waiting.
+    pub(super) ending: CancellationToken,
     pub(super) ddl_guard: DdlGuard,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
@@ -179,18 +196,27 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Copies chunks until there is none left, or until something ends it.
-pub(super) async fn pair(round: Arc<CopyRound>, reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
-    let (mut small, mut reader) = (SmallChunks::new(&round), Some(reader));
+pub(super) async fn pair(
+    round: Arc<CopyRound>,
+    number: u16,
+    readers: Arc<Readers>,
+    mut writer: Writer,
+) -> (Writer, PairEnd) {
+    let (mut small, mut readers) = (SmallChunks::new(&round, number), Some(readers));
+    let _ending = round.ending.clone().drop_guard();
     let end = loop {
+        if let Some(end) = Box::pin(small.wait_until_admitted(&mut writer)).await {
+            break end;
+        }
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
-        let next = if reader.is_some() { round.jobs.next(&round) } else { Next::End };
+        let next = if readers.is_some() { round.jobs.next(&round) } else { Next::End };
         let (job, table) = match next {
             Next::Job(job, table) => (*job, table),
             Next::Split(mut job, table, split) => {
-                let conn = reader.as_mut().expect("invariant: a pair without a reader takes no job");
-                let rest = Box::pin(split.cut(&round, &mut job, conn, &mut writer)).await;
+                let readers = readers.as_deref().expect("invariant: a pair without readers takes no job");
+                let rest = Box::pin(split.cut(&round, &mut job, readers, &mut writer)).await;
                 match rest {
                     Ok(rest) => round.jobs.end_split(rest),
                     Err(end) => {
@@ -201,7 +227,7 @@ pub(super) async fn pair(round: Arc<CopyRound>, reader: Conn, mut writer: Writer
                 (*job, table)
             }
             Next::End => {
-                reader = None;
+                readers = None;
                 break small.finish(&mut writer).await;
             }
             // This pair may hold the last chunks of the awaited table.
@@ -214,34 +240,33 @@ pub(super) async fn pair(round: Arc<CopyRound>, reader: Conn, mut writer: Writer
             },
         };
         debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
-        match chunk_pair(&round, table, job, &mut reader, &mut writer, &mut small).await {
+        match chunk_pair(&round, table, job, &mut readers, &mut writer, &mut small).await {
             None => {}
             Some(end) => break end,
         }
     };
-    // The connection may be in the middle of a result set.
-    drop(reader);
+    drop(readers);
     (writer, end)
 }
 
-/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk. Closes
-/// `reader` when the round expires, so that a stalled target does not keep the source's view open.
+/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk. Gives up
+/// `readers` when the round expires, so that a stalled target does not keep the source's view open.
 async fn chunk_pair<'a>(
     round: &CopyRound,
     table: &'a TableCopy,
     job: ChunkJob,
-    reader: &mut Option<Conn>,
+    readers: &mut Option<Arc<Readers>>,
     writer: &mut Writer,
     small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
     let (name, (tx, rx), to_read) = (table.copy.mapping().source(), mpsc::channel(QUEUE), job.clone());
     let read = pin!(async move {
-        let Some(conn) = reader else { return ReadEnd::Expired };
-        let end = round.scans.read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, conn, tx)).await;
+        let Some(pool) = readers.as_deref() else { return ReadEnd::Expired };
+        let end = round.scans.read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, pool, tx)).await;
         if table.one_view.is_none() && matches!(end, ReadEnd::Complete | ReadEnd::Expired) {
             tokio::select! {
                 () = tx.closed() => {}
-                () = round.jobs.expired() => *reader = None,
+                () = round.jobs.expired() => *readers = None,
             }
         }
         end
@@ -287,24 +312,38 @@ async fn read_chunk(
     round: &CopyRound,
     table: &TableCopy,
     job: &ChunkJob,
-    reader: &mut Conn,
+    readers: &Readers,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
     let of_partitions = job.row.partitions.as_deref().map(|names| Box::new(table.copy.of_partitions(names)));
     let copy = of_partitions.as_deref().unwrap_or(&table.copy);
     let mut pages = Pages::new(copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    if readers.is_shared() {
+        pages.shorten_to(table.n_queued_rows(round.n_shrinks));
+    }
     let mut tx = BatchSender { tx, can_resume: false };
     while let Some(sql) = pages.next_select().await {
-        let page = read_page(round, table, (&job.row, sql), &mut pages, reader, &mut tx);
+        let mut reader = match tx.borrow_reader(readers, &round.jobs).await {
+            Ok(reader) => reader,
+            Err(end) => return end,
+        };
+        let page = read_page(round, table, (&job.row, sql), &mut pages, &mut reader.conn, &mut tx);
         let read = round.cell.copy_activity().converting(Box::pin(page)).await;
-        if let Err(end) = read {
-            // A SELECT that has failed keeps its metadata lock.
-            if matches!(end, ReadEnd::Changed)
-                && let Err(error) = Box::pin(read_view::release(reader)).await
-            {
-                return ReadEnd::Lost(Error::Read(error));
+        match read {
+            Ok(()) => reader.give_back(),
+            Err(ReadEnd::Changed) => {
+                // A SELECT that has failed keeps its metadata lock.
+                if let Err(error) = Box::pin(read_view::release(&mut reader.conn)).await {
+                    return ReadEnd::Lost(Error::Read(error));
+                }
+                reader.give_back();
+                return ReadEnd::Changed;
             }
-            return end;
+            Err(ReadEnd::Expired) => {
+                reader.abandon();
+                return ReadEnd::Expired;
+            }
+            Err(end) => return end,
         }
     }
     ReadEnd::Complete
@@ -363,6 +402,22 @@ struct BatchSender {
 }
 
 impl BatchSender {
+    /// Waits for a connection for the next page. If other pairs need it too, the queue must first have room for the
+    /// whole page, or the connection would wait for this pair's writer.
+    async fn borrow_reader<'a>(&self, readers: &'a Readers, jobs: &Jobs) -> Result<Lease<'a>, ReadEnd> {
+        let lease = async {
+            if readers.is_shared() && self.tx.reserve_many(self.tx.max_capacity()).await.is_err() {
+                return Err(ReadEnd::NotDesired);
+            }
+            readers.lend().await.ok_or(ReadEnd::Expired)
+        };
+        tokio::select! {
+            biased;
+            () = jobs.expired(), if self.can_resume => Err(ReadEnd::Expired),
+            lease = lease => lease,
+        }
+    }
+
     /// Leaves the batch to the next round if this one expires while the queue is full.
     async fn send(&mut self, batch: ChunkBatch, jobs: &Jobs) -> Result<(), ReadEnd> {
         let can_resume = std::mem::replace(&mut self.can_resume, batch.last_key.is_some());
@@ -464,6 +519,7 @@ impl OpenBatch {
 /// Commits each batch of a chunk: `first`, and then those of `rx`.
 async fn write_chunk(
     round: &CopyRound,
+    pair: u16,
     mut job: ChunkJob,
     copy: &Copy,
     writer: &mut Writer,
@@ -494,6 +550,15 @@ async fn write_chunk(
         };
         let Some(mut batch) = batch else { return WriteEnd::Cut };
         let _writing = round.cell.copy_activity().begin(Activity::Writing);
+        let mut turn = pin!(round.write_limit.turn(pair));
+        let turn = loop {
+            tokio::select! {
+                biased;
+                turn = &mut turn => break turn,
+                () = &mut stop => return WriteEnd::Drained,
+                () = tokio::time::sleep(Applier::PING_INTERVAL) => writer.ping().await,
+            }
+        };
         let mut row = batch.checkpoint(round, &job);
         dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
@@ -510,6 +575,7 @@ async fn write_chunk(
                 }
             });
         }
+        turn.committed(batch.n_rows);
         dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint-done" } else { "chunk-done" });
         {
             let mut ledger = locked(&round.ledger);

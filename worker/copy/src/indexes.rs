@@ -25,7 +25,14 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 pub use self::pending::PendingIndexes;
-use crate::{N_WRITERS, Round, RoundKind, copy::locked, error::Error, options, planned_table::RoutedTable, target};
+use crate::{
+    N_WRITERS, Round, RoundKind,
+    copy::locked,
+    error::Error,
+    options,
+    planned_table::{PlannedTable, RoutedTable},
+    target,
+};
 
 /// How often an idle builder looks for a completed table.
 const POLL: Duration = Duration::from_millis(200);
@@ -61,7 +68,7 @@ impl Round<'_> {
             // Another source could be replicating rows and DDL into the table while this one still copies.
             let is_wanted = options::defers_indexes(&self.ownership.config, n_bytes)
                 && self.ownership.others.way_to(&target) == Reachability::None
-                && !shards.iter().any(|shard| self.may_lose_foreign_keys(shard, tables));
+                && !shards.iter().any(|shard| may_lose_foreign_keys(tables.get(shard), self.known.get(shard)));
             let is_pending = self.copier.indexes.claim(&target, &shards);
             if !(is_wanted || is_pending) || target::table_def(to, &target).await?.is_some() {
                 continue;
@@ -78,16 +85,9 @@ impl Round<'_> {
         Ok(new)
     }
 
-    /// Whether the target may lack a foreign key of the shard. Nothing would then keep its index from being deferred,
-    /// and each cascade that replication applies would scan the table.
-    fn may_lose_foreign_keys(&self, shard: &TableName, tables: &BTreeMap<TableName, RoutedTable>) -> bool {
-        tables.get(shard).is_some_and(|routed| !routed.is_alone || !routed.target.extracted.is_empty())
-            && self.known.get(shard).is_some_and(|known| !known.table_def.foreign_keys.is_empty())
-    }
-
     /// Drops the secondary indexes of `new` tables, each given with its source tables, and starts the builders.
     pub(super) async fn defer_indexes(&mut self, new: Vec<(TableName, Vec<TableName>)>) -> Result<(), EarlyEnd> {
-        let n_writers = self.options.n_pairs.min(new.len());
+        let n_writers = self.options.n_readers.min(new.len()).min(self.rows.len());
         let mut writers = (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
         let (queue, indexes) = (Mutex::new(new), &self.copier.indexes);
         let next = || locked(&queue).pop();
@@ -116,7 +116,7 @@ impl Round<'_> {
         let rows = stream::rows(&mut self.target_conn().await?, target, StreamId::INDEXES).await?;
         // An empty fenced transaction proves that no other owner took over before the rows were read.
         self.write(&[]).await?;
-        for row in rows.into_iter().take(self.options.n_pairs) {
+        for row in rows.into_iter().take(self.options.n_readers) {
             let builder = build(Arc::clone(&copier.indexes), Arc::clone(&copier.ledger), self.ownership.writer(row));
             locked(&copier.builders).spawn(builder.in_current_span());
         }
@@ -144,6 +144,13 @@ impl crate::Copier {
     pub fn blocks_replication(&self) -> bool {
         self.indexes.has_exclusive(|table| locked(&self.ledger).is_done(table))
     }
+}
+
+/// Whether the target may lack a foreign key of the shard. Nothing would then keep its index from being deferred, and
+/// each cascade that replication applies would scan the table.
+fn may_lose_foreign_keys(routed: Option<&RoutedTable>, known: Option<&PlannedTable>) -> bool {
+    routed.is_some_and(|routed| !routed.is_alone || !routed.target.extracted.is_empty())
+        && known.is_some_and(|known| !known.table_def.foreign_keys.is_empty())
 }
 
 async fn build(indexes: Arc<PendingIndexes>, ledger: Arc<Mutex<Ledger>>, mut writer: Writer) {

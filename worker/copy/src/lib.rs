@@ -59,12 +59,18 @@ use dm_subtask::{
 use mysql_async::Conn;
 use tokio::task::JoinSet;
 
-use self::{copy::locked, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter};
+use self::{
+    copy::{WriteLimit, locked},
+    error::Error,
+    options::CopyOptions,
+    planned_table::PlannedTable,
+    progress::CopyMeter,
+};
 pub use self::{indexes::PendingIndexes, view::View};
 
 /// How many rounds in a row may fail before the subtask pauses.
 pub const MAX_FAILED_ROUNDS: u32 = 8;
-/// The number of progress rows that a round can use.
+/// The number of progress rows that a later round is given, and that of the index builders.
 pub const N_WRITERS: u16 = 8;
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// A report visits every table. With thousands of them, reports are rarer, so that their share of the CPU stays the same.
@@ -83,6 +89,7 @@ pub struct Copier {
     interruption: Mutex<Option<String>>,
     /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
     n_shrinks: AtomicU32,
+    write_limit: Arc<WriteLimit>,
     builders: Mutex<JoinSet<()>>,
     reporter: Mutex<JoinSet<()>>,
     cell: StatusCell,
@@ -146,6 +153,7 @@ impl Copier {
             indexes: Arc::new(PendingIndexes::new(ownership)),
             interruption: Mutex::default(),
             n_shrinks: AtomicU32::new(0),
+            write_limit: Arc::new(WriteLimit::new(options::n_writers(&ownership.config))),
             builders: Mutex::default(),
             reporter: Mutex::default(),
             cell: ownership.context.cell.clone(),
@@ -294,7 +302,7 @@ impl<'a> Round<'a> {
     async fn park(&mut self, writer: Writer) {
         self.is_doubtful |= writer.is_doubtful();
         let row = writer.close().await;
-        if let Some(ours) = self.rows.iter_mut().find(|ours| ours.applier == row.applier) {
+        if let Some(ours) = self.rows.iter_mut().find(|ours| (ours.stream, ours.applier) == (row.stream, row.applier)) {
             *ours = row;
         }
     }

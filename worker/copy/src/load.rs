@@ -27,7 +27,7 @@ use crate::{
     copy::{SegmentQueue, TableCopy, locked},
     error::Error,
     planned_table::RoutedTable,
-    round::RoundEnd,
+    round::{RoundEnd, writers},
     target::Wanted,
 };
 
@@ -42,13 +42,14 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let round = run.new_round(position, None, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
 
     chunks.retain(|(row, _)| row.state != ChunkState::Done);
-    let n_writers = run.options.n_pairs.min(chunks.len()).min(run.rows.len());
+    let n_bytes: u64 = chunks.iter().map(|(_, segment)| segment.size_bytes).sum();
+    let writers = Box::pin(writers::provide(run, chunks.len(), n_bytes)).await?;
     let (storage, _) = reader::open_storage(&run.ownership.config).map_err(Error::from)?;
-    let (queue, mut writers) = (Arc::new(SegmentQueue::new(storage, chunks)), JoinSet::new());
-    for index in 0..n_writers {
-        writers.spawn(Arc::clone(&queue).load(Arc::clone(&round), run.writer(index)?));
+    let (queue, mut pairs) = (Arc::new(SegmentQueue::new(storage, chunks)), JoinSet::new());
+    for (number, writer) in (0..).zip(writers) {
+        pairs.spawn(Arc::clone(&queue).load(Arc::clone(&round), number, writer));
     }
-    run.join_pairs(&round, writers).await
+    run.join_pairs(&round, pairs).await
 }
 
 fn segments(ledger: &Ledger) -> Result<Vec<(ChunkRow, Segment)>, Error> {

@@ -4,6 +4,8 @@
 //! Options that change which rows are copied are followed or refused. Options that only concern files are listed in
 //! `ignored`, for the log. Pure.
 
+use std::ops::RangeInclusive;
+
 pub(super) use dm_config::task::extra_args::SnapshotConsistency;
 use dm_config::{
     SubtaskConfig,
@@ -11,14 +13,22 @@ use dm_config::{
 };
 use dm_ddl::Condition;
 use dm_row::sqlgen;
-use dm_subtask::config::n_appliers;
 
 use crate::error::Error;
 
+/// Protects the servers from a mistyped `threads` or `pool-size`.
+const MAX_CONNECTIONS: usize = 256;
+/// Without `pool-size`. It bounds the worker's memory, because each writer holds up to three transactions.
+const MAX_ADAPTIVE_WRITERS: usize = 64;
+/// A load has no `threads`.
+const LOAD_THREADS: usize = 8;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CopyOptions {
-    /// How many chunks are copied at the same time. Each has a source connection and a target connection.
-    pub(super) n_pairs: usize,
+    /// The connections of a view, or those that read a dump.
+    pub(super) n_readers: usize,
+    /// The limits for the number of chunks that are written at the same time.
+    pub(super) n_writers: RangeInclusive<usize>,
     pub(super) chunk_bytes: u64,
     pub(super) chunk_rows: u64,
     /// The task's `where`.
@@ -30,15 +40,12 @@ pub(super) struct CopyOptions {
 }
 
 impl CopyOptions {
-    /// More connections do not make the copy faster, because the target is the bottleneck.
-    pub(super) const MAX_PAIRS: usize = crate::N_WRITERS as usize;
-
     pub(super) fn of(config: &SubtaskConfig) -> Result<Self, Error> {
         let extra = ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;
-        let n_readers = if config.mode.reads_dump() { u32::MAX } else { extra.threads.unwrap_or(config.dump.threads) };
-        let n_pairs = n_readers.min(config.load.pool_size).min(u32::from(n_appliers(config)));
+        let n_writers = n_writers(config);
         Ok(Self {
-            n_pairs: usize::try_from(n_pairs).unwrap_or(Self::MAX_PAIRS).clamp(1, Self::MAX_PAIRS),
+            n_readers: n_threads(config).min(*n_writers.end()),
+            n_writers,
             chunk_bytes: config.dump.chunk_filesize_bytes.max(1 << 16),
             chunk_rows: extra.rows.unwrap_or(config.dump.rows).max(1),
             filter: config.dump.filter().map_err(|_| Error::Option { option: "--where".to_owned() })?,
@@ -51,7 +58,7 @@ impl CopyOptions {
     /// How many target connections share the scan of a table without a key.
     pub(super) fn n_shares(&self, estimate: dm_copy_plan::Estimate) -> usize {
         let n_chunks = estimate.n_rows.div_ceil(estimate.chunk_rows(self.chunk_bytes_of(estimate)));
-        if n_chunks > 1 { self.n_pairs } else { 1 }
+        if n_chunks > 1 { *self.n_writers.start() } else { 1 }
     }
 
     /// The size of a chunk in bytes, so that it has at most the given rows and bytes.
@@ -59,6 +66,24 @@ impl CopyOptions {
         let row_bytes = estimate.n_bytes / estimate.n_rows.max(1);
         self.chunk_bytes.min(self.chunk_rows.saturating_mul(row_bytes.max(1)))
     }
+}
+
+/// The copy begins with the lowest number. A single thread keeps a single writer, which preserves the order of the rows.
+pub(super) fn n_writers(config: &SubtaskConfig) -> RangeInclusive<usize> {
+    let pool_size = (config.load.pool_size as usize).clamp(1, MAX_CONNECTIONS);
+    match n_threads(config) {
+        _ if config.load.has_pool_size => pool_size..=pool_size,
+        1 => 1..=1,
+        n_threads => n_threads..=n_threads.max(MAX_ADAPTIVE_WRITERS),
+    }
+}
+
+fn n_threads(config: &SubtaskConfig) -> usize {
+    if config.mode.reads_dump() {
+        return LOAD_THREADS;
+    }
+    let flag = ExtraArgs::parse(&config.dump.extra_args).ok().and_then(|extra| extra.threads);
+    (flag.unwrap_or(config.dump.threads) as usize).clamp(1, MAX_CONNECTIONS)
 }
 
 /// Whether the task asks to defer the secondary indexes of a table with about `n_bytes` of data.
@@ -86,7 +111,8 @@ mod tests {
     #[test]
     fn both_limits_bound_a_chunk() {
         let options = CopyOptions {
-            n_pairs: 1,
+            n_readers: 1,
+            n_writers: 1..=1,
             chunk_bytes: 64 << 20,
             chunk_rows: 1000,
             filter: None,

@@ -72,6 +72,8 @@ pub(super) struct Pages<'a> {
     n_bytes: u64,
     /// The LIMIT of the current SELECT.
     max_rows: u64,
+    /// No LIMIT is higher.
+    max_page_rows: u64,
 }
 
 impl<'a> Pages<'a> {
@@ -82,7 +84,13 @@ impl<'a> Pages<'a> {
         limiter: &'a Limiter,
     ) -> Self {
         let (pacer, rest) = (limiter.pacer(), chunk.clone());
-        Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
+        let (max_rows, max_page_rows) = (u64::MAX, u64::MAX);
+        Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows, max_page_rows }
+    }
+
+    /// Limits each further page to `n_rows`, if the key is seekable.
+    pub(super) fn shorten_to(&mut self, n_rows: u64) {
+        self.max_page_rows = n_rows;
     }
 
     /// Waits for the limit, and returns the SELECT of the next page.
@@ -92,7 +100,7 @@ impl<'a> Pages<'a> {
         }
         self.pacer.rest().await;
         let is_seekable = self.query.can_seek(&self.rest);
-        let limit = is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS));
+        let limit = is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS).min(self.max_page_rows));
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());

@@ -6,6 +6,7 @@ mod chunk_jobs;
 mod incidents;
 mod partitions;
 mod view_limit;
+pub(crate) mod writers;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -42,15 +43,19 @@ use dm_translate::Feature;
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{
     Round, RoundKind, View,
-    copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, SharedScans, TableCopy, locked, pair},
+    copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, Readers, SharedScans, TableCopy, locked, pair},
     error::Error,
     planned_table::{PlannedTable, RoutedTable},
     show_duplicates, target,
 };
+
+/// InnoDB reports this size even for an empty table.
+const PAGE_BYTES: u64 = 16 << 10;
 
 #[allow(clippy::large_enum_variant, reason = "one value in a round")]
 pub(super) enum RoundEnd {
@@ -126,10 +131,11 @@ impl<'a> Round<'a> {
         let mut jobs = Box::pin(self.chunk_jobs(&ready, &mut copies, &mut view)).await?;
         Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
         let n_jobs = if copies.values().any(|table| table.split.is_some()) { usize::MAX } else { jobs.len() };
-        let n_pairs = n_jobs.min(self.rows.len());
+        let n_bytes: u64 = ready.iter().map(|table| view.tables[table].entry.data_bytes).sum();
+        let writers = Box::pin(writers::provide(self, n_jobs, n_bytes)).await?;
         let duplicates = self.duplicate_rules(&view.tables, targets);
         let round = self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
-        let end = self.copy_chunks(&round, view, n_pairs).await;
+        let end = self.copy_chunks(&round, view, writers).await;
         self.show_incidents();
         end
     }
@@ -209,6 +215,7 @@ impl<'a> Round<'a> {
             one_view: self.needs_one_view(name, table_def).then(|| self.order.group(name).clone()),
             split: None,
             needs_first_view: self.order.needs_first_view(name),
+            row_bytes: routed.entry.data_bytes.saturating_sub(PAGE_BYTES).checked_div(routed.entry.rows).unwrap_or(0),
         })
     }
 
@@ -269,11 +276,19 @@ impl<'a> Round<'a> {
         }
     }
 
-    async fn copy_chunks(&mut self, round: &Arc<CopyRound>, view: View, n_pairs: usize) -> Result<RoundEnd, EarlyEnd> {
+    async fn copy_chunks(
+        &mut self,
+        round: &Arc<CopyRound>,
+        view: View,
+        writers: Vec<Writer>,
+    ) -> Result<RoundEnd, EarlyEnd> {
         let (mut pairs, mut limit) = (JoinSet::new(), None);
-        for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {
-            pairs.spawn(pair(Arc::clone(round), reader, self.writer(index)?));
+        let readers = Arc::new(Readers::new(view.readers, writers.len()));
+        for (number, writer) in (0..).zip(writers) {
+            pairs.spawn(pair(Arc::clone(round), number, Arc::clone(&readers), writer));
         }
+        // The view is closed as soon as no pair needs it.
+        drop(readers);
         let (ownership, is_limited) = (self.ownership, self.follows_binlog);
         let filtered = Vec::from_iter(round.tables.keys().filter(|name| round.tables[*name].needs_first_view));
         let expiry = Box::pin(async {
@@ -328,6 +343,8 @@ impl<'a> Round<'a> {
             n_shrinks: self.copier.n_shrinks.load(Ordering::Relaxed),
             scans: SharedScans::of(&jobs),
             jobs: Jobs::new(jobs),
+            write_limit: Arc::clone(&self.copier.write_limit),
+            ending: CancellationToken::new(),
             changed: Mutex::new(BTreeSet::new()),
             ledger: Arc::clone(&self.copier.ledger),
             cell: self.ownership.context.cell.clone(),

@@ -93,7 +93,7 @@ impl Round<'_> {
                 let before = self.listing(tables).await?;
                 let names = Vec::from_iter(before.statements.keys().cloned());
                 let ReadView { readers, server, location } =
-                    open(source, &context.cell, self.options.n_pairs, self.options.consistency, &names).await?;
+                    open(source, &context.cell, self.options.n_readers, self.options.consistency, &names).await?;
                 if config.mode.has_sync() && location.is_empty() {
                     return Err(Error::NoBinlog);
                 }

@@ -191,8 +191,7 @@ pub struct ExpressionFilter {
 pub struct Dump {
     /// Ignored: the worker reads the source itself.
     pub mydumper_path: Option<String>,
-    /// Chunks that are copied in parallel. Capped by `pool-size`, by the syncer's `worker-count`, and at 8. Default:
-    /// `4`.
+    /// Connections that read the source. The copy never has more of them than writers. Default: `4`.
     pub threads: Option<u32>,
     /// The approximate size limit of a chunk, in MiB unless a unit is given. Default: `64`.
     pub chunk_filesize: Option<String>,
@@ -219,7 +218,8 @@ pub struct Dump {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Load {
-    /// The upper limit for connections that write the full copy. Default: `16`.
+    /// Connections that write the full copy. Without it, their number follows the target's throughput, up to 64.
+    /// Default: none.
     pub pool_size: Option<u32>,
     /// The folder or `s3://` URL of the dump in the modes `dump`, `load` and `load&sync`. Default: `./dumped_data`.
     pub dir: Option<String>,

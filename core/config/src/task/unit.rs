@@ -82,8 +82,11 @@ impl DumpOptions {
 /// How the full copy writes the target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadOptions {
-    /// Connections that write in parallel.
+    /// Connections that write in parallel. Without `has_pool_size`, it is only the default that DM's interfaces show.
     pub pool_size: u32,
+    /// The task names the number of writers. Otherwise the copy chooses it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_pool_size: bool,
     /// May contain credentials: show [`Self::address`] instead.
     pub dir: String,
     pub sorting_dir_physical: String,
@@ -190,8 +193,10 @@ impl LoadOptions {
             return Err(Error::Value { key: "compress-kv-pairs", text: compress_kv_pairs, expected: "`gzip` or `gz`" });
         }
         let sorting_dir_physical = raw.sorting_dir_physical.unwrap_or_default();
+        let pool_size = positive(threads).or(positive(raw.pool_size));
         Ok(Self {
-            pool_size: positive(threads).or(positive(raw.pool_size)).unwrap_or(16),
+            pool_size: pool_size.unwrap_or(16),
+            has_pool_size: pool_size.is_some(),
             dir,
             sorting_dir_physical,
             escape_backslash: raw.escape_backslash.unwrap_or(true),

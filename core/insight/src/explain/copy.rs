@@ -72,11 +72,8 @@ fn stalled(cause: Cause, server: &str, age: Duration) -> Bottleneck {
 fn slowest_stage(profile: CopyProfile) -> Bottleneck {
     let idle_percent = 100_u64.saturating_sub(profile.writing_percent);
     let (cause, awaited, percent, advice) = if profile.writing_percent >= SATURATED {
-        let advice = if profile.reads_dump {
-            "If the target has spare CPU and disk capacity, raise `pool-size` in the task's `loaders` section, up to 8."
-        } else {
-            "If the target has spare CPU and disk capacity, raise `threads` in the task's `mydumpers` section."
-        };
+        let advice = "If the target has spare CPU and disk capacity, raise `pool-size` in the task's `loaders` section. \
+                      Without that key, DM adds writers for as long as they help.";
         (Cause::CopyTarget, "the target", profile.writing_percent, advice)
     } else if profile.converting_percent * 2 >= idle_percent {
         (Cause::CopyWorker, "the worker to convert rows", idle_percent, "To go faster, give the worker more CPU.")

@@ -18,7 +18,8 @@ impl StreamId {
     pub const TABLE_COPY: Self = Self(3);
     /// Reads no binlog. Its progress rows fence the moves of tables between streams, and the DDL of merged tables.
     pub const CONTROL: Self = Self(4);
-    /// Reads no binlog. Its progress rows fence the chunks that are copied once replication has begun.
+    /// Reads no binlog. Its progress rows fence the chunks that are copied once replication has begun, and before that
+    /// those of the writers beyond `worker-count`.
     pub const COPY: Self = Self(5);
     /// Reads no binlog. Its progress rows fence the builds of deferred indexes.
     pub const INDEXES: Self = Self(6);

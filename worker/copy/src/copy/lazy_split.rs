@@ -11,9 +11,8 @@ use dm_subtask::{
     target::writer::Writer,
 };
 use dm_throttle::Limiter;
-use mysql_async::Conn;
 
-use super::{CopyRound, PairEnd, locked};
+use super::{CopyRound, PairEnd, Readers, locked};
 use crate::{error::Error, source::splitter::Splitter};
 
 /// The splitting of one table in one round.
@@ -46,15 +45,22 @@ impl LazySplit {
         &self,
         round: &CopyRound,
         job: &mut ChunkJob,
-        reader: &mut Conn,
+        readers: &Readers,
         writer: &mut Writer,
     ) -> Result<Option<ChunkJob>, PairEnd> {
+        let find = async {
+            let mut reader = readers.lend().await.ok_or(PairEnd::Done)?;
+            let found = self.splitter.first_bound(&mut reader.conn, &job.chunk, &round.cell.throttle().copy).await;
+            let bound = found.map_err(|error| PairEnd::ReaderLost(Error::Read(error)))?;
+            reader.give_back();
+            Ok::<_, PairEnd>(bound)
+        };
         let found = tokio::select! {
             biased;
             () = round.stop.requested() => return Err(PairEnd::Drained),
-            found = self.splitter.first_bound(reader, &job.chunk, &round.cell.throttle().copy) => found,
+            found = find => found,
         };
-        let Some(bound) = found.map_err(|error| PairEnd::ReaderLost(Error::Read(error)))? else { return Ok(None) };
+        let Some(bound) = found? else { return Ok(None) };
         let mut rest = job.split_off(bound, self.next_number());
         let rows = [job.take_rows(), rest.take_rows()].concat();
         let statements = Vec::from_iter(rows.iter().map(|row| checkpoint::put(&round.target, row)));

@@ -56,10 +56,15 @@ impl SegmentQueue {
     pub(in super::super) async fn load(
         self: Arc<Self>,
         round: Arc<CopyRound>,
+        number: u16,
         mut writer: Writer,
     ) -> (Writer, PairEnd) {
-        let mut small = SmallChunks::new(&round);
+        let mut small = SmallChunks::new(&round, number);
+        let _ending = round.ending.clone().drop_guard();
         let end = loop {
+            if let Some(end) = Box::pin(small.wait_until_admitted(&mut writer)).await {
+                break end;
+            }
             if round.stop.is_requested() {
                 break PairEnd::Drained;
             }

@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use dm_copy_plan::{copy::Copy, ledger::ChunkJob};
-use dm_store::fence::chunk as checkpoint;
+use dm_store::fence::{Applier, chunk as checkpoint};
 use dm_subtask::{
     status::copy_activity::Span,
     target::writer::{WriteRefusal, Writer},
 };
 use tokio::{
     sync::mpsc,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
@@ -30,15 +30,41 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The chunks that one pair has read completely and not yet written.
 pub(super) struct SmallChunks<'a> {
     round: &'a CopyRound,
+    /// The pair's number, from 0.
+    pair: u16,
     held: Vec<(ChunkJob, &'a Copy, ChunkBatch)>,
     due_at: Instant,
-    _in_progress: Span<'a>,
+    /// `None` while the pair is not admitted.
+    in_progress: Option<Span<'a>>,
 }
 
 impl<'a> SmallChunks<'a> {
-    pub(super) fn new(round: &'a CopyRound) -> Self {
-        let in_progress = round.cell.copy_activity().begin(Activity::Pair);
-        Self { round, held: Vec::new(), due_at: Instant::now(), _in_progress: in_progress }
+    pub(super) fn new(round: &'a CopyRound, pair: u16) -> Self {
+        Self { round, pair, held: Vec::new(), due_at: Instant::now(), in_progress: None }
+    }
+
+    /// Precedes each chunk. If the pair is above the write limit, it commits what it holds, and waits until the limit
+    /// rises or the round is ending. Returns `None` if the pair can continue.
+    pub(super) async fn wait_until_admitted(&mut self, writer: &mut Writer) -> Option<PairEnd> {
+        let round = self.round;
+        if !round.write_limit.admits(self.pair) && !round.ending.is_cancelled() && !round.jobs.is_expired() {
+            match self.finish(writer).await {
+                PairEnd::Done => self.in_progress = None,
+                end => return Some(end),
+            }
+            loop {
+                tokio::select! {
+                    biased;
+                    () = round.stop.requested() => break,
+                    () = round.ending.cancelled() => break,
+                    () = round.jobs.expired() => break,
+                    () = round.write_limit.admitted(self.pair) => break,
+                    () = sleep(Applier::PING_INTERVAL) => writer.ping().await,
+                }
+            }
+        }
+        self.in_progress.get_or_insert_with(|| round.cell.copy_activity().begin(Activity::Pair));
+        None
     }
 
     /// As [`write_chunk`], except that a small chunk may only be held when this returns `Complete`.
@@ -60,7 +86,7 @@ impl<'a> SmallChunks<'a> {
                 if self.is_due() { self.commit(writer).await } else { WriteEnd::Complete }
             }
             first => match self.commit(writer).await {
-                WriteEnd::Complete => Box::pin(write_chunk(self.round, job, copy, writer, first, rx)).await,
+                WriteEnd::Complete => Box::pin(write_chunk(self.round, self.pair, job, copy, writer, first, rx)).await,
                 end => end,
             },
         }
@@ -112,7 +138,7 @@ impl<'a> SmallChunks<'a> {
     async fn commit_singly(&mut self, writer: &mut Writer) -> WriteEnd {
         for (job, copy, batch) in std::mem::take(&mut self.held) {
             let (_, no_more) = mpsc::channel(1);
-            let end = Box::pin(write_chunk(self.round, job, copy, writer, Some(batch), no_more)).await;
+            let end = Box::pin(write_chunk(self.round, self.pair, job, copy, writer, Some(batch), no_more)).await;
             if !matches!(end, WriteEnd::Complete) {
                 return end;
             }

@@ -47,7 +47,7 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     if run.ledger().has_copied_rows() {
         return Ok(());
     }
-    let (ownership, n_threads) = (run.ownership, run.options.n_pairs);
+    let (ownership, n_threads) = (run.ownership, run.options.n_readers);
     let survey = tokio::select! {
         biased;
         () = run.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),

@@ -1,0 +1,139 @@
+//! Limits how many pairs write at the same time, and lets the appliers' controller choose that number (ADR 105).
+//!
+//! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a connection. And each
+//! transaction waits for a [`Turn`], so that a lower limit takes effect before the chunks in progress end.
+
+use std::{ops::RangeInclusive, sync::Mutex};
+
+use dm_model::{UnixMillis, server::Concurrency};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit, watch},
+    time::Instant,
+};
+use tracing::debug;
+
+use super::locked;
+
+/// All rounds of a copy share it, so that each begins with the limit that the last one has found.
+#[derive(Debug)]
+pub(crate) struct WriteLimit {
+    state: Mutex<State>,
+    turns: Semaphore,
+    /// How many pairs may copy a chunk.
+    n_pairs: watch::Sender<usize>,
+    created_at: Instant,
+}
+
+#[derive(Debug)]
+struct State {
+    concurrency: Concurrency,
+    /// The permits of `turns`, free or not. After the limit has fallen, each turn that ends removes one.
+    n_permits: usize,
+    n_running: usize,
+}
+
+/// The permission to run one transaction, until it is dropped.
+pub(super) struct Turn<'a> {
+    limit: &'a WriteLimit,
+    permit: Option<SemaphorePermit<'a>>,
+    pair: u16,
+}
+
+impl WriteLimit {
+    pub(crate) fn new(range: RangeInclusive<usize>) -> Self {
+        let concurrency = Concurrency::new(range);
+        let n_permits = concurrency.limit();
+        Self {
+            state: Mutex::new(State { concurrency, n_permits, n_running: 0 }),
+            turns: Semaphore::new(n_permits),
+            n_pairs: watch::Sender::new(n_pairs(n_permits)),
+            created_at: Instant::now(),
+        }
+    }
+
+    /// Whether the pair with this number may begin a chunk. Pair 0 always may.
+    pub(super) fn admits(&self, pair: u16) -> bool {
+        usize::from(pair) < *self.n_pairs.borrow()
+    }
+
+    /// Returns once [`admits`](Self::admits) is true. Cancel safe.
+    pub(super) async fn admitted(&self, pair: u16) {
+        let mut changes = self.n_pairs.subscribe();
+        while !self.admits(pair) && changes.changed().await.is_ok() {}
+    }
+
+    /// Waits until fewer transactions run than the limit allows, in the order of the calls.
+    pub(super) async fn turn(&self, pair: u16) -> Turn<'_> {
+        let permit = self.turns.acquire().await.ok();
+        let mut state = locked(&self.state);
+        state.n_running += 1;
+        state.concurrency.on_sent(self.now(), pair);
+        Turn { limit: self, permit, pair }
+    }
+
+    fn now(&self) -> UnixMillis {
+        UnixMillis(i64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(i64::MAX))
+    }
+}
+
+impl Turn<'_> {
+    /// Reports the commit to the controller.
+    pub(super) fn committed(self, n_rows: u64) {
+        let (mut state, n_rows) = (locked(&self.limit.state), usize::try_from(n_rows).unwrap_or(0));
+        let (before, n_running) = (state.concurrency.limit(), state.n_running);
+        state.concurrency.on_committed(self.limit.now(), self.pair, n_rows, n_running);
+        let n_writers = state.concurrency.limit();
+        if n_writers != before {
+            debug!(n_writers, "the copy changes its number of writers");
+            self.limit.n_pairs.send_replace(n_pairs(n_writers));
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let mut state = locked(&self.limit.state);
+        state.n_running -= 1;
+        let limit = state.concurrency.limit();
+        if state.n_permits <= limit {
+            self.limit.turns.add_permits(limit - state.n_permits);
+            state.n_permits = limit;
+        } else if let Some(permit) = self.permit.take() {
+            permit.forget();
+            state.n_permits -= 1;
+        }
+    }
+}
+
+/// A few more pairs than turns. Otherwise a pair that is between two chunks would leave a turn unused, and the
+/// controller raises only a limit that is reached.
+fn n_pairs(limit: usize) -> usize {
+    limit + limit / 8
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// Takes every free turn, and commits them all after `latency` for each `capacity` of them. Returns their number.
+    fn run_window(limit: &WriteLimit, latency: Duration, capacity: u32) -> usize {
+        let turns = Vec::from_iter((0..).map_while(|pair| limit.turn(pair).now_or_never()));
+        let n_turns = turns.len();
+        let end = UnixMillis(limit.now().0 + (latency * (n_turns as u32).div_ceil(capacity)).as_millis() as i64);
+        for turn in &turns {
+            locked(&limit.state).concurrency.on_committed(end, turn.pair, 1000, n_turns);
+        }
+        n_turns
+    }
+
+    #[test]
+    fn the_turns_follow_the_controller_up_and_down() {
+        let limit = WriteLimit::new(4..=64);
+        let n_turns = [(); 5].map(|()| run_window(&limit, Duration::from_secs(60), 16));
+        assert_eq!(n_turns, [4, 8, 16, 32, 16]);
+    }
+}
