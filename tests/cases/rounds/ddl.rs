@@ -1,9 +1,10 @@
 //! DDL that moves rows between tables or names while their copy is unfinished.
 
 use anyhow::{Result, ensure};
-use dm_tests::{ServerKind, Version, gate::Gate};
+use dm_tests::{ServerKind, Version, gate::Gate, server::source_proxy::Middleman, subtask::LIMIT, wait};
+use mysql_async::prelude::Queryable;
 
-use super::{N_ROWS, SHORT, next_round, servers, start, until};
+use super::{LOCK_WAITS, N_ROWS, SHORT, next_round, servers, start, until};
 
 const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
 
@@ -39,6 +40,30 @@ async fn a_partition_is_exchanged_after_the_view_in_mariadb() -> Result<()> {
 #[tokio::test]
 async fn a_partition_is_exchanged_after_the_view_in_mysql() -> Result<()> {
     Box::pin(exchanged_after_the_view(ServerKind::MySql)).await
+}
+
+/// A DDL would wait for the reader's metadata lock, and the application's queries behind the DDL.
+#[tokio::test]
+async fn a_reader_waits_for_a_stalled_binlog_without_its_metadata_lock() -> Result<()> {
+    let tables = [("t", "id INT PRIMARY KEY, v VARCHAR(20)", "n, ''")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    let link = Middleman::start(pair.source.port()).await?;
+    pair.source_port = Some(link.port());
+    let run = start(&mut pair, 100, "threads: 1", "").await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM app.t").await?;
+    let mut session = pair.source.session().await?;
+    session.query_drop("LOCK TABLES app.t WRITE").await?;
+    wait::until(LOCK_WAITS, LIMIT, || async { Ok((pair.source.number(LOCK_WAITS).await? > 0).then_some(())) }).await?;
+    // The reader gets its lock after an event that the watch does not receive.
+    link.hold("stalled event");
+    session.query_drop("UPDATE app.t SET v = 'stalled event' WHERE id = 1").await?;
+    session.query_drop("UNLOCK TABLES").await?;
+    session.query_drop("SET SESSION lock_wait_timeout = 10").await?;
+    session.query_drop("ALTER TABLE app.t ADD note INT").await?;
+    link.spare();
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, "").await?;
+    pair.settle_same(&run, &["app"]).await
 }
 
 /// One exchange empties a covered partition, and the next fills it again from a table that is not copied yet.

@@ -1,4 +1,4 @@
-//! A proxy in front of a source that connects clients to another server, or damages events.
+//! A proxy in front of a source that connects clients to another server, or delays or damages events.
 //!
 //! It only understands the header of packets. Which event to damage is configured in advance, and happens once.
 
@@ -42,6 +42,7 @@ pub struct Middleman {
     server: Arc<AtomicU16>,
     plan: Arc<Mutex<Option<Plan>>>,
     cut: watch::Sender<u64>,
+    held: watch::Sender<Option<&'static str>>,
     accepting: JoinHandle<()>,
 }
 
@@ -52,21 +53,23 @@ impl Middleman {
         let server = Arc::new(AtomicU16::new(server_port));
         let plan = Arc::new(Mutex::new(None));
         let (cut, cuts) = watch::channel(0);
+        let (held, holds) = watch::channel(None);
         let (to, harms) = (Arc::clone(&server), Arc::clone(&plan));
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let (to, harms, mut cuts) = (to.load(Ordering::Relaxed), Arc::clone(&harms), cuts.clone());
                 cuts.mark_unchanged();
+                let holds = holds.clone();
                 tokio::spawn(async move {
                     // after an error, the connection is closed
                     tokio::select! {
                         _ = cuts.changed() => {}
-                        _closed = relay(client, to, harms) => {}
+                        _closed = relay(client, to, harms, holds) => {}
                     }
                 });
             }
         });
-        Ok(Self { port, server, plan, cut, accepting })
+        Ok(Self { port, server, plan, cut, held, accepting })
     }
 
     pub fn port(&self) -> u16 {
@@ -94,7 +97,13 @@ impl Middleman {
         self.set(Some(Plan { text: text.as_bytes().to_vec(), harm, always: true }));
     }
 
+    /// Stalls each connection at the first packet from the server that contains `text`, until [`spare`](Self::spare).
+    pub fn hold(&self, text: &'static str) {
+        self.held.send_replace(Some(text));
+    }
+
     pub fn spare(&self) {
+        self.held.send_replace(None);
         self.set(None);
     }
 
@@ -114,7 +123,12 @@ impl Drop for Middleman {
     }
 }
 
-async fn relay(client: TcpStream, server: u16, plan: Arc<Mutex<Option<Plan>>>) -> Result<()> {
+async fn relay(
+    client: TcpStream,
+    server: u16,
+    plan: Arc<Mutex<Option<Plan>>>,
+    mut held: watch::Receiver<Option<&'static str>>,
+) -> Result<()> {
     let server = TcpStream::connect(("127.0.0.1", server)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -131,6 +145,9 @@ async fn relay(client: TcpStream, server: u16, plan: Arc<Mutex<Option<Plan>>>) -
             let len = usize::from(head[0]) | usize::from(head[1]) << 8 | usize::from(head[2]) << 16;
             let mut body = vec![0; len];
             server_read.read_exact(&mut body).await?;
+            let is_absent = |text: &str| body.windows(text.len()).all(|window| window != text.as_bytes());
+            // The wait also ends when the proxy is dropped.
+            drop(held.wait_for(|text| text.is_none_or(is_absent)).await);
             let ends = apply(&plan, &mut body);
             // if the connection is to end inside the packet, the header still has the full length
             let len = if ends { len } else { body.len() }.to_le_bytes();

@@ -359,7 +359,7 @@ async fn read_page(
     tx: &mut BatchSender,
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
-    Box::pin(round.ddl_guard.lock(reader, &chunk.table, table)).await?;
+    Box::pin(round.ddl_guard.lock(reader, &chunk.table, table, &round.jobs)).await?;
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {

@@ -245,6 +245,26 @@ pub fn innodb_name(table: &TableName) -> Option<String> {
 
 /// Where the binlog stands now, with the executed GTID set where there is one; `None` when binlogging is off.
 pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Location>> {
+    let Some((position, row)) = show_binlog_status(conn, facts).await? else {
+        return Ok(None);
+    };
+    let gtid = match facts.flavor {
+        Flavor::MySql if facts.has_gtid() => {
+            let text: String = row.get_opt("Executed_Gtid_Set").and_then(std::result::Result::ok).unwrap_or_default();
+            Some(parse_gtid(Flavor::MySql, &text)?)
+        }
+        Flavor::MySql => None,
+        Flavor::MariaDb => Some(gtid_variable(conn, Flavor::MariaDb, "gtid_binlog_pos").await?),
+    };
+    Ok(Some(Location::new(position, gtid)))
+}
+
+/// As [`binlog_status`] without the GTIDs, for which MariaDB needs a second query.
+pub async fn binlog_end_position(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<BinlogPosition>> {
+    Ok(show_binlog_status(conn, facts).await?.map(|(position, _)| position))
+}
+
+async fn show_binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<(BinlogPosition, Row)>> {
     const DOING: &str = "read the binlog's end";
     let (first, second) = if facts.flavor == Flavor::MySql && facts.is_at_least(8, 2) {
         ("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
@@ -263,15 +283,7 @@ pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Optio
     };
     let file: String = row.get_opt(0).and_then(std::result::Result::ok).unwrap_or_default();
     let offset: u64 = row.get_opt(1).and_then(std::result::Result::ok).unwrap_or_default();
-    let gtid = match facts.flavor {
-        Flavor::MySql if facts.has_gtid() => {
-            let text: String = row.get_opt("Executed_Gtid_Set").and_then(std::result::Result::ok).unwrap_or_default();
-            Some(parse_gtid(Flavor::MySql, &text)?)
-        }
-        Flavor::MySql => None,
-        Flavor::MariaDb => Some(gtid_variable(conn, Flavor::MariaDb, "gtid_binlog_pos").await?),
-    };
-    Ok(Some(Location::new(BinlogPosition { file, offset }, gtid)))
+    Ok(Some((BinlogPosition { file, offset }, row)))
 }
 
 /// The binlog files there are, oldest first.

@@ -3,15 +3,27 @@
 //! The view would show the rows of whichever table or partition has the name now. The binlog decides, unless the task
 //! reads none: then [`identity`](crate::identity) guesses.
 
-use dm_feed::{Source, ddl_watch::DdlWatch};
-use dm_model::TableName;
-use mysql_async::{Conn, prelude::Queryable};
+use std::{pin::pin, time::Duration};
 
-use super::{ReadEnd, TableCopy};
+use dm_feed::{
+    Source,
+    ddl_watch::{DdlWatch, LoggedDdl},
+    read_view,
+};
+use dm_model::{TableName, error::Report};
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::{Jobs, ReadEnd, TableCopy};
 use crate::{
     error::Error,
     identity::{CreateTimes, IdCheck, TableIdentity},
 };
+
+/// How long a reader keeps a metadata lock while it waits for the watch. A DDL would wait for that lock, and the
+/// application's queries behind the DDL. The check needs up to two round trips, which must fit even on a slow link.
+const MAX_LOCKED_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "one value in a round")]
@@ -26,17 +38,24 @@ impl DdlGuard {
         watch.map_or_else(|| Self::Identities(CreateTimes::new(source), IdCheck::new(n_tables)), Self::Binlog)
     }
 
-    /// Acquires the table's metadata lock for `reader`. Fails with [`ReadEnd::Changed`] if the view must not be read.
+    /// Acquires the table's metadata lock for `reader`. Fails with [`ReadEnd::Changed`] if the view must not be read, and
+    /// with [`ReadEnd::Expired`] if `jobs` expire while the watch lags.
     pub(super) async fn lock(
         &self,
         reader: &mut Conn,
         table: &TableName,
-        TableCopy { identity, needs_first_view, .. }: &TableCopy,
+        TableCopy { identity, needs_first_view, one_view, .. }: &TableCopy,
+        jobs: &Jobs,
     ) -> Result<(), ReadEnd> {
         let is_same = match self {
             Self::Binlog(watch) => {
-                reader.query_drop(format!("SELECT 1 FROM {table} WHERE FALSE")).await.map_err(ReadEnd::of)?;
-                let logged = watch.catch_up().await.map_err(|report| ReadEnd::Lost(Error::DdlWatch(report)))?;
+                let expired = async {
+                    jobs.expired().await;
+                    if one_view.is_some() {
+                        std::future::pending::<()>().await;
+                    }
+                };
+                let logged = lock_and_catch_up(reader, table, watch, expired).await?;
                 // A filtered table keeps its view as long as the server allows. Replication adds the columns later.
                 if *needs_first_view {
                     !logged.may_have_changed_old_columns(table)
@@ -70,4 +89,35 @@ impl DdlGuard {
         };
         if is_same { Ok(()) } else { Err(ReadEnd::Changed) }
     }
+}
+
+/// Returns with the table's metadata lock, and with all DDL that was logged before the lock was granted. If the watch
+/// lags, as it does behind a large transaction, the reader waits for it without the lock and then tries again.
+async fn lock_and_catch_up<'a>(
+    reader: &mut Conn,
+    table: &TableName,
+    watch: &'a DdlWatch,
+    expired: impl Future<Output = ()>,
+) -> Result<LoggedDdl<'a>, ReadEnd> {
+    let mut expired = pin!(expired);
+    loop {
+        reader.query_drop(format!("SELECT 1 FROM {table} WHERE FALSE")).await.map_err(ReadEnd::of)?;
+        let mut caught_up = pin!(watch.catch_up());
+        if let Ok(logged) = timeout(MAX_LOCKED_WAIT, &mut caught_up).await {
+            return logged.map_err(watch_lost);
+        }
+        read_view::release(reader).await.map_err(ReadEnd::of)?;
+        debug!(%table, "the search for DDL lags; waiting for it without the metadata lock");
+        tokio::select! {
+            biased;
+            () = &mut expired => return Err(ReadEnd::Expired),
+            logged = &mut caught_up => {
+                logged.map_err(watch_lost)?;
+            }
+        }
+    }
+}
+
+fn watch_lost(report: Report) -> ReadEnd {
+    ReadEnd::Lost(Error::DdlWatch(report))
 }

@@ -123,18 +123,20 @@ impl DdlWatch {
         let (asked_at, mut answered) = (Instant::now(), None);
         // The server may have closed the connection during a long scan.
         if let Some((mut conn, facts)) = end.idle.take() {
-            answered = schema::binlog_status(&mut conn, &facts).await.ok().map(|status| (status, conn, facts));
+            answered =
+                schema::binlog_end_position(&mut conn, &facts).await.ok().map(|position| (position, conn, facts));
         }
-        let (status, conn, facts) = match answered {
+        let (position, conn, facts) = match answered {
             Some(answered) => answered,
             None => {
                 let (mut conn, facts) = self.server.connect().await?;
-                (schema::binlog_status(&mut conn, &facts).await.map_err(of_ours)?, conn, facts)
+                (schema::binlog_end_position(&mut conn, &facts).await.map_err(of_ours)?, conn, facts)
             }
         };
-        let status = status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))?;
-        *end = EndOfLog { idle: Some((conn, facts)), answer: Some((asked_at, status.position.clone())) };
-        Ok(status.position)
+        let position =
+            position.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))?;
+        *end = EndOfLog { idle: Some((conn, facts)), answer: Some((asked_at, position.clone())) };
+        Ok(position)
     }
 }
 
