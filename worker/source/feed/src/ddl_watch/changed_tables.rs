@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dm_ddl::{
-    ParseContext, Statement, StatementKind, Treatment,
+    ParseContext, Piece, Statement, StatementKind, Treatment,
     alter::Change,
     parse_from_source, split,
     statement::{Body, TableRole},
@@ -32,10 +32,11 @@ impl ChangedTables {
             Ok(statement) if statement.treatment() != Treatment::Ddl => return,
             // It has no effect on an existing table, and some applications send it with every request.
             Ok(statement) if statement.kind == StatementKind::CreateTable && statement.is_guarded() => return,
-            Ok(statement) if sql.is_ascii() => split(&statement, schema).ok(),
+            // In GBK and SJIS, the second byte of a character may look like a backslash or a backtick.
+            Ok(statement) if str::from_utf8(sql).is_ok() => split(&statement, schema).ok(),
             Ok(_) | Err(_) => None,
         };
-        let Some(pieces) = pieces else {
+        let Some(pieces) = pieces.filter(|pieces| sql.is_ascii() || pieces.iter().all(has_ascii_names)) else {
             self.uncertain.insert(text.to_lowercase());
             return;
         };
@@ -68,6 +69,12 @@ impl ChangedTables {
     }
 }
 
+/// Such names are the same in every client charset, whatever the statement's comments and defaults contain.
+fn has_ascii_names(piece: &Piece) -> bool {
+    piece.database().is_none_or(str::is_ascii)
+        && piece.tables().all(|(_, name)| name.schema.is_ascii() && name.table.is_ascii())
+}
+
 fn only_adds_columns(statement: &Statement) -> bool {
     let Body::AlterTable(alter) = &statement.body else { return false };
     !alter.ignore && alter.clauses.iter().all(|clause| matches!(clause.change, Change::AddColumn { .. } | Change::Hint))
@@ -83,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_statement_counts_for_the_tables_whose_rows_or_columns_it_may_change() {
-        let cases: [(&[u8], &str); 12] = [
+        let cases: [(&[u8], &str); 14] = [
             (b"ALTER TABLE events EXCHANGE PARTITION p0 WITH TABLE shop.archive", "events archive"),
             (b"RENAME TABLE events TO _events_del, _events_gho TO events", "events"),
             (b"TRUNCATE `Archive`", "archive"),
@@ -95,6 +102,8 @@ mod tests {
             (b"ANALYZE TABLE events", ""),
             (b"INSERT INTO events VALUES (1)", ""),
             (b"ALTER TABLE events ADD (", "events"),
+            ("CREATE TABLE other.events (id INT COMMENT '编号')".as_bytes(), ""),
+            ("TRUNCATE `cafÃ©`".as_bytes(), "café"),
             (b"TRUNCATE `caf\xe9`", "café"),
         ];
         for (sql, expected) in cases {
@@ -110,6 +119,7 @@ mod tests {
     fn new_columns_are_distinguished_from_other_changes() {
         for (sql, is_other) in [
             ("ALTER TABLE t ADD a INT, ADD b INT FIRST, ALGORITHM = INSTANT", false),
+            ("ALTER TABLE t ADD a INT COMMENT '编号'", false),
             ("ALTER TABLE t DROP a, ADD a INT", true),
             ("ALTER IGNORE TABLE t ADD a INT UNIQUE", true),
         ] {
