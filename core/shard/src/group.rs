@@ -37,6 +37,10 @@ pub(crate) struct TaskSettings {
     pub(crate) silent: BTreeSet<SourceId>,
     /// Sources that were declared gone, or were taken out of the task.
     pub(crate) gone: BTreeSet<SourceId>,
+    /// Whether every master knows the rules that came with cluster version 7: the first shard adds a partition, and the
+    /// lock suggests a skip for a column that is added again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_rules_of_version_7: bool,
 }
 
 /// The lock of one merged table and its shards. For example, a worker reports that `orders_1` waits at `ADD c INT`; a
@@ -144,7 +148,13 @@ impl Group {
 
     /// Adopts the record and the execution that a worker has stored, unless they are outdated. Returns whether anything
     /// changed.
-    fn learn(&mut self, source: &SourceId, stored: MergedTable) -> bool {
+    fn learn(&mut self, source: &SourceId, mut stored: MergedTable) -> bool {
+        if let Some(running) = &self.running {
+            let executing = stored.executing.iter_mut().map(|execution| &mut execution.record);
+            for record in stored.record.iter_mut().chain(executing) {
+                record.restore_from(&running.execution.record);
+            }
+        }
         let is_withdrawn =
             |it: &mut RunningExecution| it.source == *source && it.refusal.is_some() && stored.executing.is_none();
         let mut is_changed = self.running.take_if(is_withdrawn).is_some();

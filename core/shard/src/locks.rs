@@ -26,7 +26,13 @@ pub struct Locks {
 
 impl Locks {
     pub fn new(mode: Mode) -> Self {
-        let task = TaskSettings { mode, table_defs: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
+        let task = TaskSettings {
+            mode,
+            table_defs: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            has_rules_of_version_7: false,
+        };
         Self { task, sources: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
@@ -36,6 +42,15 @@ impl Locks {
 
     pub fn set_mode(&mut self, mode: Mode) {
         if std::mem::replace(&mut self.task.mode, mode) != mode {
+            self.decide_all();
+        }
+    }
+
+    /// Switches to the rules that every master of such a cluster knows. All masters compute the decisions from the same
+    /// log, so a new rule must not apply while one of them may run an older program.
+    pub fn set_cluster_version(&mut self, version: u32) {
+        if version >= 7 && !self.task.has_rules_of_version_7 {
+            self.task.has_rules_of_version_7 = true;
             self.decide_all();
         }
     }
@@ -117,7 +132,9 @@ impl Locks {
     /// After the masters were restored from a backup: everything is learnt again from the workers.
     pub fn forget_reports(&mut self) {
         let sources = self.sources.keys().cloned().collect();
+        let has_rules_of_version_7 = self.task.has_rules_of_version_7;
         *self = Self::new(self.task.mode);
+        self.task.has_rules_of_version_7 = has_rules_of_version_7;
         self.set_sources(sources);
     }
 

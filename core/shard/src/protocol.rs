@@ -88,6 +88,20 @@ pub struct Record {
     pub history: History,
 }
 
+impl Record {
+    /// Completes this record if it is `planned` as an older worker reports it: without the fields that it does not know.
+    pub(crate) fn restore_from(&mut self, planned: &Self) {
+        if planned.history.repartitionings.is_empty() {
+            return;
+        }
+        let mut reduced = planned.clone();
+        reduced.history.repartitionings.clear();
+        if *self == reduced {
+            self.clone_from(planned);
+        }
+    }
+}
+
 /// Statements that one subtask has to run on a merged table, and the [`Record`] that it stores afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {

@@ -7,6 +7,7 @@ mod join;
 mod large;
 mod random;
 mod scripts;
+mod upgrade;
 mod world;
 
 /// Whether to run the scenarios and seeds that take minutes, too.

@@ -43,7 +43,7 @@ pub use crate::apply::{
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
 /// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
-/// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock.
+/// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock, and the lock's rules for partitions.
 pub const COMMAND_VERSION: u32 = 7;
 
 /// The content of a log entry with a command.

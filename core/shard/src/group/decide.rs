@@ -198,7 +198,8 @@ impl Group {
         cohort: &Cohort<'a>,
         waiting: &BTreeSet<&Shard>,
     ) -> Result<Draft<'a>, CohortObstacle> {
-        if task.mode != Mode::Pessimistic
+        if task.has_rules_of_version_7
+            && task.mode != Mode::Pessimistic
             && let Some(next) = draft.repartition(cohort)
         {
             return Ok(next);

@@ -111,7 +111,8 @@ impl Group {
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 // A shard whose next rows fit the target can go on without a copy.
-                if matches!(cause, WaitCause::Shards(_)) && draft.only_adds_again(cohort) {
+                if task.has_rules_of_version_7 && matches!(cause, WaitCause::Shards(_)) && draft.only_adds_again(cohort)
+                {
                     view.reason += OLD_VALUES;
                     view.workaround = Unlock::Skip { member: Some(cohort.first().ticket.shard.clone()) };
                 }

@@ -94,6 +94,7 @@ impl World {
 
     pub(super) fn leader(&self, mode: Mode) -> Locks {
         let mut locks = Locks::new(mode);
+        locks.set_cluster_version(u32::MAX);
         locks.set_sources(self.stored.keys().cloned().collect());
         locks
     }

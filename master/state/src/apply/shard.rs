@@ -1,6 +1,7 @@
 //! The shard-DDL locks of a task: reports of workers, and decisions of operators.
 //!
 //! Every master computes the verdicts with `dm-shard`. So a change of its rules needs a new cluster version.
+//! A task's locks adopt that version with the next report.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -42,8 +43,10 @@ impl Transition for ReportShards {
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
+        let version = change.state.cluster.version;
         let locks = change.locks(&self.subtask.task)?;
         if !locks.has_report(&self.subtask.source, self.epoch, self.report.version) {
+            locks.set_cluster_version(version);
             locks.on_report(&self.subtask.source, self.epoch, self.report);
             change.touched.tasks.insert(self.subtask.task);
         }

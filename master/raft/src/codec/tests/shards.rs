@@ -1,6 +1,6 @@
 //! Examples of the commands and records about merged and single tables.
 
-use dm_model::{Epoch, TableName};
+use dm_model::{BinlogPosition, Epoch, TableName};
 use dm_shard::{
     Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Record, Shard, ShardReport, Unlock,
 };
@@ -81,9 +81,14 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     let unlocks = [
         Unlock::Execute { member: Some(shard.clone()) },
         Unlock::Skip { member: None },
-        Unlock::TableGone(shard),
+        Unlock::TableGone(shard.clone()),
         Unlock::SourceGone(source(1)),
         Unlock::ForceRemove,
+        Unlock::Replace {
+            member: shard,
+            position: BinlogPosition::new("binlog.000001", 4),
+            statements: vec![fill.text.clone()],
+        },
     ];
     all.extend(unlocks.map(|unlock| Command::UnlockShards(UnlockShards { task: task(), target: table(0), unlock })));
     all
