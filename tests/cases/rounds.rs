@@ -285,6 +285,23 @@ async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> 
     ensure_merged(&pair, "id, w").await
 }
 
+/// The ALTER stands for the DDL of another source's shard, which does not wait for this source's round.
+#[tokio::test]
+async fn a_merged_table_gets_a_required_column_during_a_round() -> Result<()> {
+    const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+    let tables = [("s_1", COLUMNS, "2 * n, n"), ("s_2", COLUMNS, "2 * n + 1, n")];
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+    let run = start(&mut pair, 200, "max-view-age: 10m", MERGE).await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM app.s").await?;
+    pair.target.execute_as_root(&["ALTER TABLE app.s ADD note INT NOT NULL"]).await?;
+    let n_before = pair.target.number("SELECT COUNT(*) FROM app.s").await?;
+    until(&pair, &run, &format!("SELECT COUNT(*) > {n_before} FROM app.s")).await?;
+    run.drain().await?;
+    let run = start(&mut pair, 0, SHORT, MERGE).await?;
+    pair.settle(&run).await?;
+    ensure_merged(&pair, "id, v").await
+}
+
 /// The rows of a merged table cannot be deleted for one shard, so the copy has to continue with its ranges.
 async fn partly_copied_shards_get_an_unsigned_key(mode: &str) -> Result<()> {
     const COLUMNS: &str = "id INT PRIMARY KEY, v INT";

@@ -77,6 +77,7 @@ const KEYLESS_GRACE: Duration = Duration::from_secs(8);
 const QUEUE: usize = 2;
 /// How often a pair checks whether the prerequisites of the next table are finished.
 const PREREQUISITE_POLL: Duration = Duration::from_millis(20);
+const ER_NO_DEFAULT_FOR_FIELD: u16 = 1364;
 
 /// How one table's rows are written.
 #[derive(Debug)]
@@ -139,6 +140,8 @@ pub(super) enum PairEnd {
     Drained,
     /// A connection to the source is lost, and the view cannot be used without it.
     ReaderLost(Error),
+    /// The next round has to read the definition of a merged table again.
+    TargetAltered(Error),
     /// The next round has to write smaller transactions.
     TooLarge(Error),
     Left(EarlyEnd),
@@ -185,6 +188,7 @@ enum WriteEnd {
     Complete,
     /// The reader ended first.
     Cut,
+    TargetAltered(Error),
     TooLarge(Error),
     Drained,
     Left(EarlyEnd),
@@ -288,12 +292,13 @@ async fn transfer(
             // The reader has sent its last batch and ends by itself.
             WriteEnd::Complete => (Some(read.await), WriteEnd::Complete),
             WriteEnd::Cut => (Some(read.await), WriteEnd::Cut),
-            WriteEnd::Drained | WriteEnd::TooLarge(_) | WriteEnd::Left(_) => (None, write),
+            WriteEnd::Drained | WriteEnd::TargetAltered(_) | WriteEnd::TooLarge(_) | WriteEnd::Left(_) => (None, write),
         },
         read = &mut read => (Some(read), write.await),
     };
     match (write, read) {
         (WriteEnd::Left(early_end), _) => Some(PairEnd::Left(early_end)),
+        (WriteEnd::TargetAltered(error), _) => Some(PairEnd::TargetAltered(error)),
         (WriteEnd::TooLarge(error), _) => Some(PairEnd::TooLarge(error)),
         (WriteEnd::Drained, _) => Some(PairEnd::Drained),
         (_, Some(ReadEnd::Expired)) => Some(PairEnd::Done),
@@ -568,6 +573,10 @@ async fn write_chunk(
                 WriteRefusal::EarlyEnd(early_end) => early_end,
                 WriteRefusal::Data { number, message } => {
                     let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
+                    // Another source has added a NOT NULL column. The next round fills it with its implicit default.
+                    if number == ER_NO_DEFAULT_FOR_FIELD && copy.mapping().is_shard() {
+                        return WriteEnd::TargetAltered(error);
+                    }
                     if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
                         return WriteEnd::TooLarge(error);
                     }

@@ -374,7 +374,7 @@ impl<'a> Round<'a> {
             };
             match end {
                 PairEnd::Done | PairEnd::Drained => continue,
-                PairEnd::ReaderLost(error) => lost = Some(error),
+                PairEnd::ReaderLost(error) | PairEnd::TargetAltered(error) => lost = Some(error),
                 PairEnd::TooLarge(error) => {
                     self.copier.n_shrinks.store(round.n_shrinks + 1, Ordering::Relaxed);
                     lost = Some(error);

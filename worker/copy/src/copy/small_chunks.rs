@@ -97,6 +97,7 @@ impl<'a> SmallChunks<'a> {
         match self.commit(writer).await {
             WriteEnd::Complete | WriteEnd::Cut => PairEnd::Done,
             WriteEnd::Drained => PairEnd::Drained,
+            WriteEnd::TargetAltered(error) => PairEnd::TargetAltered(error),
             WriteEnd::TooLarge(error) => PairEnd::TooLarge(error),
             WriteEnd::Left(early_end) => PairEnd::Left(early_end),
         }
