@@ -96,6 +96,30 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
     keys
 }
 
+/// As [`keys`], each with a partitioning that stores February 30 among the days of March.
+fn partitioned_keys() -> Vec<(Vec<String>, String, String)> {
+    let days = ["02-27", "02-28", "02-29", "02-30", "02-31", "03-01", "03-02", "03-03", "03-04"];
+    let mut keys = Vec::new();
+    for (types, function, subpartitions) in [
+        ("DATE", "TO_DAYS", ""),
+        ("DATETIME", "TO_SECONDS", ""),
+        ("DATE|INT", "TO_DAYS", ""),
+        ("DATE|INT", "TO_DAYS", "SUBPARTITION BY HASH (k1) SUBPARTITIONS 2"),
+        ("DATE|ENUM('a')", "TO_DAYS", ""),
+    ] {
+        let rest = if types.contains('|') { ",1" } else { "" };
+        let rows = days.map(|day| format!("'2023-{day}'{rest}")).join("|");
+        let partitions =
+            [1, 2, 3, 4].map(|day| format!("PARTITION p{day} VALUES LESS THAN ({function}('2023-03-0{day}'))"));
+        let partitioning = format!(
+            "PARTITION BY RANGE ({function}(k0)) {subpartitions} ({}, PARTITION p5 VALUES LESS THAN MAXVALUE)",
+            partitions.join(",")
+        );
+        keys.push((types.split('|').map(String::from).collect(), rows, partitioning));
+    }
+    keys
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_binlog_row_of_mariadb_is_placed_in_the_chunk_that_selects_it() -> Result<()> {
     check_all(ServerKind::MariaDb, Flavor::MariaDb).await
@@ -113,7 +137,8 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
     root.query_drop("CREATE DATABASE s CHARSET utf8mb4").await?;
     let mut reader = Connector::new(&server.config(), Purpose::SourceRead).connect().await?;
     let mut failures = Vec::new();
-    for (types, rows) in keys(flavor) {
+    let unpartitioned = keys(flavor).into_iter().map(|(types, rows)| (types, rows, String::new()));
+    for (types, rows, partitioning) in unpartitioned.chain(partitioned_keys()) {
         let parts =
             Vec::from_iter(types.iter().map(|text| text.split_once('#').unwrap_or((text.as_str(), ""))).enumerate());
         let columns: Vec<_> = parts.iter().map(|(at, (data_type, _))| format!("k{at} {data_type} NOT NULL")).collect();
@@ -121,7 +146,7 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
         let rows: Vec<_> = rows.split('|').enumerate().map(|(n, row)| format!("({n},{row})")).collect();
         let [columns, key, rows] = [columns, key, rows].map(|it| it.join(","));
         root.query_drop("DROP TABLE IF EXISTS s.t").await?;
-        root.query_drop(format!("CREATE TABLE s.t (n INT, {columns}, PRIMARY KEY ({key}))")).await?;
+        root.query_drop(format!("CREATE TABLE s.t (n INT, {columns}, PRIMARY KEY ({key})) {partitioning}")).await?;
         root.query_drop("FLUSH BINARY LOGS").await?;
         root.query_drop(format!("INSERT IGNORE INTO s.t VALUES {rows}")).await?;
         let directory = server.text("SELECT @@datadir").await?;

@@ -4,6 +4,7 @@
 //! `filter` is the task's `where` option.
 
 mod condition;
+mod pruning;
 
 use dm_ddl::{Condition, table::Table};
 use dm_model::{TableName, name::quote_identifier};

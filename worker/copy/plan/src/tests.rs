@@ -104,6 +104,28 @@ fn a_key_of_mixed_directions_is_read_in_the_order_of_its_index() {
     assert_eq!(Bound::decode(&bound.encode()).expect("bound"), bound);
 }
 
+#[test]
+fn partitions_are_not_pruned_by_a_date_near_an_invalid_one() {
+    let condition = |key: &str, subpartitions: &str, row: &[&str]| {
+        let partitioning =
+            format!("PARTITION BY RANGE (TO_DAYS(d)) {subpartitions} (PARTITION p VALUES LESS THAN (9))");
+        let sql = format!("CREATE TABLE t (d DATE, id INT, PRIMARY KEY ({key})) {partitioning}");
+        let (probe, rest) = probe_after(&sql, row);
+        let sql = text(probe.nth_key(&Chunk { upper: rest.lower.clone(), ..rest }, None, 1));
+        sql[sql.find("WHERE").expect("WHERE")..sql.find(" ORDER").expect("ORDER BY")].to_owned()
+    };
+    expect!["WHERE `d`>'2023-03-04' AND `d`<='2023-03-04'"].assert_eq(&condition("d", "", &["2023-03-04"]));
+    expect!["WHERE `d`>'2023-03-01' AND `d`<='2023-03-04' AND IF(`d`<='2023-03-01',1,0)"].assert_eq(&condition(
+        "d",
+        "",
+        &["2023-03-01"],
+    ));
+    expect!["WHERE `d`>='2023-04-28' AND IF(`d`>'2023-04-31',1,0) AND `d`<='2023-04-31' AND IF(`d`<='2023-04-31',1,0)"]
+        .assert_eq(&condition("d", "", &["2023-04-31"]));
+    assert!(condition("d, id", "", &["2023-03-01", "7"]).ends_with("OR (`id`<7 AND `id`>7))"));
+    assert!(condition("d, id", "SUBPARTITION BY HASH (id)", &["2023-03-01", "7"]).contains("IF("));
+}
+
 /// Release 0.1.0 read every key in ascending order.
 #[test]
 fn a_stored_range_keeps_its_order() {

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::name::quote_identifier;
 
+use super::pruning::{DayPartitioning, UnsafeDate};
 use crate::{Chunk, ChunkKey, bound::Bound};
 
 /// The largest value of an ENUM or SET whose ranges are written as lists. A SET of ten members has it.
@@ -28,6 +29,8 @@ struct Part<'a> {
     prefix: Option<u32>,
     is_descending: bool,
     literal: &'a [u8],
+    /// Set if the server must not prune partitions by `literal`.
+    unsafe_date: Option<UnsafeDate>,
 }
 
 /// The conditions for the lower and the upper bound. That of a missing bound is empty.
@@ -47,12 +50,14 @@ pub(super) fn has_ranges(column: &Column) -> bool {
 /// makes sure that every optimizer recognizes a range.
 fn of_bound(table: &Table, key: &ChunkKey, bound: &Bound, [first, strict, last]: [Operator; 3]) -> Vec<u8> {
     let columns = key.columns.iter().filter_map(|at| table.columns.get(*at)).zip(&key.prefixes);
-    let parts = Vec::from_iter(columns.enumerate().map(|(at, (column, prefix))| Part {
+    let mut parts = Vec::from_iter(columns.enumerate().map(|(at, (column, prefix))| Part {
         column,
         prefix: *prefix,
         is_descending: bound.descending.contains(&at),
         literal: bound.literals.get(at),
+        unsafe_date: None,
     }));
+    let disables_pruning = guard_against_pruning(table, &mut parts);
     let leading = match parts.as_slice() {
         [] => return Vec::new(),
         [only] => return only.compare(last),
@@ -65,26 +70,30 @@ fn of_bound(table: &Table, key: &ChunkKey, bound: &Bound, [first, strict, last]:
         alternatives.push(terms);
     }
     let mut range = vec![vec![leading, any_of(&alternatives)]];
-    if needs_opaque_terms(table, &parts) {
-        let plain = parts.iter().filter(|part| part.prefix.is_none() && largest_member_value(part.column).is_none());
+    // The alternative `c<5 AND c>5` is false, and the range optimizer discards it, but the rest of the server does not.
+    // Without it, the server takes an ENUM or SET of which one member is left for a constant, and sorts all its rows.
+    if disables_pruning || parts.iter().any(|part| largest_member_value(part.column).is_some()) {
+        let plain = parts.iter().filter(|part| part.is_plain());
         range.extend(plain.map(|part| vec![part.compare(Operator::Less), part.compare(Operator::Greater)]));
     }
     any_of(&range)
 }
 
-/// Whether the condition needs the alternative `c<5 AND c>5`. It is false, and the range optimizer discards it, but it
-/// keeps the rest of the server from drawing two harmful conclusions:
-///
-/// - If only one member of an ENUM or SET is left, the server takes the column for a constant, and sorts all its rows.
-/// - Partitions by TO_DAYS() or TO_SECONDS() are pruned wrongly near an invalid date: neither `d = '2024-02-30'` nor
-///   `d < '2024-03-01'` finds that day, which is stored with March 1.
-fn needs_opaque_terms(table: &Table, parts: &[Part<'_>]) -> bool {
-    let counts_days = || {
-        let partitioning = table.partitioning().to_lowercase();
-        partitioning.contains("to_days") || partitioning.contains("to_seconds")
-    };
-    parts.iter().any(|part| largest_member_value(part.column).is_some())
-        || (parts.iter().any(Part::is_near_turn_of_month) && counts_days())
+/// Keeps the server from [pruning](super::pruning) partitions that have rows of the range. Returns whether a false
+/// alternative can disable pruning, which needs a key column that the partitioning does not use. Otherwise marks the
+/// unsafe dates, whose comparisons then scan up to four further days.
+fn guard_against_pruning(table: &Table, parts: &mut [Part<'_>]) -> bool {
+    if parts.iter().all(|part| UnsafeDate::of(part.column, part.literal).is_none()) {
+        return false;
+    }
+    let Some(partitioning) = DayPartitioning::of(table) else { return false };
+    if parts.iter().any(|part| part.is_plain() && !partitioning.may_use(part.column)) {
+        return true;
+    }
+    for part in parts {
+        part.unsafe_date = UnsafeDate::of(part.column, part.literal);
+    }
+    false
 }
 
 /// `((a AND b) OR (c))`.
@@ -116,7 +125,26 @@ impl Part<'_> {
             // An upper bound cannot limit the scan: longer values with the bound as their prefix would be lost.
             Some(length) if operator.accepts(Ordering::Less) => plain(&format!("LEFT({name},{length})")),
             Some(length) => [self.seek_to_prefix(&name), plain(&format!("LEFT({name},{length})"))].join(&b" AND "[..]),
-            None => self.list(&name, operator).unwrap_or_else(|| plain(&name)),
+            None => match self.safe_range(&name, operator) {
+                // The optimizer derives no range from IF().
+                Some(range) => [range.as_bytes(), b" AND IF(", plain(&name).as_slice(), b",1,0)"].concat(),
+                None => self.list(&name, operator).unwrap_or_else(|| plain(&name)),
+            },
+        }
+    }
+
+    /// A range that is pruned correctly, and has all dates that the comparison accepts. `None` if the comparison
+    /// itself is safe.
+    fn safe_range(&self, name: &str, operator: Operator) -> Option<String> {
+        let date = String::from_utf8_lossy(self.literal);
+        match (self.unsafe_date.as_ref()?, operator) {
+            (UnsafeDate::Invalid { .. }, Operator::Less | Operator::AtMost) => Some(format!("{name}<={date}")),
+            (UnsafeDate::Invalid { earlier }, Operator::Equal) => Some(format!("{name}>={earlier} AND {name}<={date}")),
+            (UnsafeDate::Invalid { earlier }, Operator::AtLeast | Operator::Greater) => {
+                Some(format!("{name}>={earlier}"))
+            }
+            (UnsafeDate::Early { later }, Operator::Less | Operator::AtMost) => Some(format!("{name}<={later}")),
+            (UnsafeDate::Early { .. }, Operator::Equal | Operator::AtLeast | Operator::Greater) => None,
         }
     }
 
@@ -150,12 +178,9 @@ impl Part<'_> {
         pieces.concat()
     }
 
-    /// Whether the value is a date from the 29th to the 3rd, the days to which an invalid date is close.
-    fn is_near_turn_of_month(&self) -> bool {
-        // The literal begins with `'2024-02-30`.
-        let day = self.literal.get(9..11).and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<u8>().ok());
-        matches!(self.column.data_type, DataType::Date | DataType::DateTime { .. })
-            && day.is_some_and(|day| !(4..29).contains(&day))
+    /// Whether the part is a whole column that is compared by operators, not by lists.
+    fn is_plain(&self) -> bool {
+        self.prefix.is_none() && largest_member_value(self.column).is_none()
     }
 }
 
