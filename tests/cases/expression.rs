@@ -1,4 +1,4 @@
-//! Expression filters on real servers: a row is left out exactly when the source itself says that the expression holds.
+//! Expression filters on real servers: a row is left out exactly when MySQL, or TiDB, says that the expression holds.
 //!
 //! `DM_SEED` chooses other random expressions and rows.
 
@@ -7,30 +7,70 @@ mod random;
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_expression::FOLDED_COLLATIONS;
 use dm_row::{
     keys::collation::{fold_of_collation, push_folded},
     literal::Dialect,
 };
-use dm_tests::{ServerKind, pair::Pair};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, pair::Pair};
 use mysql_async::prelude::Queryable;
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::{Map, Value, json};
 
-const N_EXPRESSIONS: usize = 500;
+use self::random::Reference;
+
+const N_EXPRESSIONS: usize = 800;
 const N_ROWS: usize = 30;
+const PER_TABLE: usize = 10;
+/// `timestamp` sets both `NOW()` and the timestamp of binlog events: 2024-02-29 07:30:00 in this zone.
+const SESSION: &str = "SET time_zone = '+08:00', timestamp = 1709163000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn filters_leave_out_the_rows_that_the_source_would_select() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MySql, ServerKind::MariaDb, true).await?;
     let results = [
         Box::pin(equal_characters(&pair)).await,
-        Box::pin(same_verdicts(&mut pair)).await,
+        Box::pin(same_verdicts(&mut pair, None)).await,
         Box::pin(updates_deletes_and_ddl(&mut pair)).await,
     ];
     let failures: Vec<String> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
+}
+
+/// The original DM evaluates filters with TiDB's code.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
+async fn filters_leave_out_the_rows_that_tidb_would_select() -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MySql, ServerKind::MariaDb, true).await?;
+    let tidb = Server::start(Version::TIDB, ServerOptions::default()).await?;
+    Box::pin(same_verdicts(&mut pair, Some(&tidb))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_target_gives_the_default_zone_and_invalid_json_pauses() -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    pair.target.execute_as_root(&["SET GLOBAL time_zone = '-03:00'"]).await?;
+    let text = "created < NOW() AND HOUR(created) = 9 OR doc->'$.k' = 1";
+    set_filters(&mut pair, [json!({"schema": "z", "table": "t", "insert-value-expr": text})]);
+    pair.sections = pair.sections.replace("timezone: '+08:00'\n", "");
+    let run = pair.begin().await?;
+    pair.on_source(&[
+        "CREATE DATABASE z",
+        "CREATE TABLE z.t (id INT PRIMARY KEY, created TIMESTAMP NULL, doc TEXT)",
+        // 09:00 and 12:00 in the target's zone
+        "INSERT INTO z.t VALUES (1, FROM_UNIXTIME(1709208000), '{}'), (2, FROM_UNIXTIME(1709218800), '{}')",
+        r#"INSERT INTO z.t VALUES (3, NULL, '{"k": 1}'), (4, NULL, '{"k": "1"}')"#,
+    ])
+    .await?;
+    pair.settle(&run).await?;
+    pair.on_source(&["INSERT INTO z.t VALUES (5, NULL, 'secret')"]).await?;
+    let report = run.failure().await?.report;
+    let text = report.to_string();
+    ensure!(report.code == 60568 && text.contains("not valid JSON") && !text.contains("secret"), "{report}");
+    let found = pair.target.text("SELECT GROUP_CONCAT(id ORDER BY id) FROM z.t").await?;
+    ensure!(found == "2,4", "{found}");
     Ok(())
 }
 
@@ -42,11 +82,12 @@ fn set_filters(pair: &mut Pair, filters: impl IntoIterator<Item = Value>) {
 }
 
 /// Each expression gets its own copy of the rows. Half of the expressions are negated, which tells false from NULL.
-async fn same_verdicts(pair: &mut Pair) -> Result<()> {
-    const PER_TABLE: usize = 10;
+/// The expected verdicts are those of `tidb`, or else of the source.
+async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
+    let reference = if tidb.is_some() { Reference::TiDb } else { Reference::MySql };
     let seed = std::env::var("DM_SEED").map_or(Ok(1), |text| text.parse())?;
     let mut dice = StdRng::seed_from_u64(seed);
-    let expressions: Vec<String> = (0..N_EXPRESSIONS).map(|_| random::condition(&mut dice)).collect();
+    let expressions: Vec<String> = (0..N_EXPRESSIONS).map(|_| random::condition(reference, &mut dice)).collect();
     let rows: Vec<String> = (0..N_ROWS).map(|_| random::row(&mut dice)).collect();
     let table = |idx: usize| format!("t{}", idx / PER_TABLE);
     let filter = |(idx, text)| json!({"schema": "x", "table": table(idx), "insert-value-expr": format!("copy = {idx} AND ({text})")});
@@ -54,7 +95,7 @@ async fn same_verdicts(pair: &mut Pair) -> Result<()> {
     let run = pair.begin().await?;
     let mut source = pair.source.session().await?;
     source
-        .query_drop("SET time_zone = '+08:00', collation_connection = utf8mb4_general_ci; CREATE DATABASE x; USE x")
+        .query_drop(format!("{SESSION}, collation_connection = utf8mb4_general_ci; CREATE DATABASE x; USE x"))
         .await?;
     for idx in 0..N_EXPRESSIONS {
         if idx % PER_TABLE == 0 {
@@ -72,11 +113,26 @@ async fn same_verdicts(pair: &mut Pair) -> Result<()> {
     pair.settle(&run).await?;
     run.drain().await?;
     let mut target = pair.target.session().await?;
+    let mut judge = tidb.unwrap_or(&pair.source).session().await?;
+    // In TiDB, the text that JSON functions return has the collation of the connection.
+    let (collation, columns) = match reference {
+        Reference::MySql => ("utf8mb4_general_ci", random::columns()),
+        Reference::TiDb => ("utf8mb4_bin", random::columns().replace("latin1_swedish_ci", "latin1_bin")),
+    };
+    let values: Vec<String> = rows.iter().enumerate().map(|(id, row)| format!("({id}, {row})")).collect();
+    for statement in [
+        format!("{SESSION}, collation_connection = {collation}, sql_mode = ''"),
+        "CREATE DATABASE judged".to_owned(),
+        format!("CREATE TABLE judged.t (id INT PRIMARY KEY, {columns})"),
+        format!("INSERT INTO judged.t VALUES {}", values.join(",")),
+    ] {
+        judge.query_drop(statement).await?;
+    }
     let (mut differences, mut n_dropped) = (Vec::new(), 0);
     for (idx, text) in expressions.iter().enumerate() {
-        let from = format!("FROM x.{} WHERE copy = {idx}", table(idx));
-        let verdicts: Vec<(usize, Option<bool>)> = source.query(format!("SELECT id, {text} {from}")).await?;
-        let arrived: Vec<usize> = target.query(format!("SELECT id {from}")).await?;
+        let verdicts: Vec<(usize, Option<bool>)> =
+            judge.query(format!("SELECT id, {text} FROM judged.t")).await.with_context(|| text.clone())?;
+        let arrived: Vec<usize> = target.query(format!("SELECT id FROM x.{} WHERE copy = {idx}", table(idx))).await?;
         ensure!(verdicts.len() == N_ROWS, "{text}");
         n_dropped += N_ROWS - arrived.len();
         let wrong = verdicts.iter().find(|(id, verdict)| arrived.contains(id) == (*verdict == Some(true)));

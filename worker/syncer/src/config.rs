@@ -6,6 +6,7 @@ use dm_model::{
     BinlogPosition, UnixMillis,
     error::{Class, Code, Level, Scope},
 };
+use dm_mysql::{Purpose, time_zone};
 use dm_replication::{
     apply::safe_mode::SafeModeReason,
     engine::{Config, Limits, Merges, Views},
@@ -18,6 +19,7 @@ use dm_subtask::{
     end::Failure,
     ownership::Ownership,
 };
+use jiff::tz::TimeZone;
 
 /// The engine and an applier disagree about a progress row, which must never happen.
 pub(super) const BUG: Code = Code::new(
@@ -28,10 +30,30 @@ pub(super) const BUG: Code = Code::new(
     "The applier's progress row and the engine disagree: resume the task, and report this with the log.",
 );
 
+/// The time zone of expression filters: the task's `timezone`, or else, as in the original DM, the offset that the target's
+/// default zone has now.
+pub(super) async fn filter_zone(ownership: &Ownership) -> Result<TimeZone, dm_mysql::Error> {
+    if let Some(zone) = ownership.config.timezone.as_ref().and_then(|zone| zone.rules()) {
+        return Ok(zone);
+    }
+    if ownership.rules.expression_filters.is_empty() {
+        return Ok(TimeZone::UTC);
+    }
+    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
+    let offset = time_zone::default_offset(&mut conn).await;
+    let _closed = conn.disconnect().await;
+    Ok(TimeZone::fixed(offset?))
+}
+
 /// Builds the engine's configuration. `merges` says which target tables have several source tables, and `views` which
 /// source names are views. The caller fills in `has_condition` (the task has a `where`) and `replay` (changes that the
 /// original DM may have written).
-pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Result<Config, Failure> {
+pub(super) fn engine(
+    ownership: &Ownership,
+    merges: Merges,
+    views: Views,
+    filter_zone: TimeZone,
+) -> Result<Config, Failure> {
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
     let mode = if config.sync.safe_mode { WriteMode::SAFE } else { WriteMode::NORMAL };
@@ -54,7 +76,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         ignored_columns: ownership.rules.ignored_columns.clone(),
         expression_filters: ExpressionFilters {
             filters: ownership.rules.expression_filters.clone(),
-            zone: config.timezone.as_ref().and_then(|zone| zone.rules()),
+            zone: filter_zone,
         },
         has_condition: false,
         allows_auto_copy: !config.forbids_auto_copy && !config.validate.ignores_extra_rows,

@@ -127,7 +127,8 @@ impl Streams {
         copier: Copier,
         stop: &Stop,
     ) -> Result<Self, EarlyEnd> {
-        let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
+        let filter_zone = Box::pin(config::filter_zone(&ownership)).await?;
+        let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone(), filter_zone)?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
         let config = Arc::new(Config {
             replay: begin.replay.take(),

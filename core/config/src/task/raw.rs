@@ -41,7 +41,7 @@ pub struct Task {
     /// The database in the target that holds the checkpoints. Default: `dm_meta`.
     pub meta_schema: Option<String>,
     /// The time zone of expression filters, and of dump files that state none: an IANA name, or an offset such as
-    /// `+08:00`. Rows are always transferred in UTC. Default: none.
+    /// `+08:00`. Rows are always transferred in UTC. Without it, filters use the target's zone. Default: none.
     pub timezone: Option<String>,
     /// Whether rules match database and table names case-sensitively. The source file can enable this, too. Default:
     /// `false`.

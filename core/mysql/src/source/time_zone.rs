@@ -68,6 +68,21 @@ pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i3
     offset.flatten().ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
 }
 
+/// The current offset of the server's default time zone. The session has that zone afterwards.
+///
+/// # Errors
+/// A query fails.
+pub async fn default_offset(conn: &mut Conn) -> Result<jiff::tz::Offset> {
+    const DOING: &str = "ask the server for the offset of its time zone";
+    conn.query_drop("SET SESSION time_zone = @@global.time_zone").await.map_err(Error::query(DOING))?;
+    let sql = "SELECT TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
+    let seconds: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+    // TiDB rounds one of the two times and truncates the other, so its answer can be wrong by a second.
+    let rounded = seconds.flatten().map(|seconds| seconds.saturating_add(30).div_euclid(60).saturating_mul(60));
+    let offset = rounded.and_then(|seconds| jiff::tz::Offset::from_seconds(seconds).ok());
+    offset.ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is no offset".into())))
+}
+
 /// The zone's offset at a timestamp, as `SET time_zone` takes it; `None` for a zone that is not known here.
 pub fn offset_at(name: &str, unix_seconds: i64) -> Option<String> {
     if name.starts_with(['+', '-']) {

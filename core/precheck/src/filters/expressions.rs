@@ -13,7 +13,6 @@ use crate::{
 /// `None` for a subtask without such filters.
 pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<Check> {
     let filters = subtask.rules().ok().map(|rules| rules.expression_filters).filter(|all| !all.is_empty())?;
-    let zone = subtask.timezone.as_ref().and_then(|zone| zone.rules());
     let mut findings = Vec::new();
     for filter in &filters {
         let about = format!("expression filter `{}` on {}", filter.name, filter.table);
@@ -27,7 +26,7 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
             continue;
         };
         for expression in filter.old.iter().chain(&filter.new) {
-            findings.extend(match expression.compile(table_def, zone.as_ref()) {
+            findings.extend(match expression.compile(table_def) {
                 Ok(predicate) => predicate.ignores_case.then(|| {
                     Finding::warn(format!(
                         "{about}: a column's collation ignores case, and so do comparisons here and in MySQL. DM compares \

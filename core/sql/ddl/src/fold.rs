@@ -80,6 +80,21 @@ impl Fold {
             Self::Uncertain => {}
         }
     }
+
+    /// What [`push`](Self::push) appends, as code points: each character is replaced by the smallest ones that equal it.
+    pub fn code_points(self, text: &str) -> Vec<u32> {
+        let mut bytes = Vec::new();
+        self.push(text, &mut bytes);
+        match self {
+            Self::Classes { .. } => {
+                let (tokens, _) = bytes.as_chunks::<3>();
+                tokens.iter().map(|&[low, middle, high]| u32::from_le_bytes([low, middle, high, 0])).collect()
+            }
+            Self::Bytes | Self::Bin { .. } | Self::Uncertain => {
+                String::from_utf8_lossy(&bytes).chars().map(u32::from).collect()
+            }
+        }
+    }
 }
 
 /// A collation that equates at least the strings that `collation` equates: usually its accent- and case-insensitive PAD

@@ -1,9 +1,9 @@
 //! Compares strings in a row filter expression as MySQL does: by the collation of their column.
 //!
 //! To *fold* a string is to map it to a key that is the same for all strings that the collation treats as equal. The
-//! caller supplies that function. Keys determine equality, but not order.
+//! caller supplies that function. Keys determine equality. They determine the order only relative to ASCII characters.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, ops::RangeInclusive};
 
 use crate::error::Checked;
 
@@ -18,8 +18,38 @@ pub const FOLDED_COLLATIONS: [&str; 7] = [
     "gbk_chinese_ci",
 ];
 
-/// Gives the same bytes for texts that are equal except for trailing spaces. The number is an index of [`FOLDED_COLLATIONS`].
-pub type Folding<'a> = &'a dyn Fn(usize, &str) -> Vec<u8>;
+/// The order of the ASCII characters that are not ignored, in versions 4.0 and 5.2 of the Unicode Collation Algorithm.
+const ASCII_IN_UCA_4: &str = "\t\n\x0b\x0c\r `^_-,;:!?.'\"()[]{}@*/\\&#%+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+/// The same in version 9.0.
+const ASCII_IN_UCA_9: &str = "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+/// Letters that follow all of ASCII in those versions: Greek, Cyrillic, Armenian, Hebrew, Arabic, Devanagari, Thai,
+/// Korean, Japanese and Chinese. Symbols and special Latin letters lie between ASCII characters.
+const AFTER_ASCII: [RangeInclusive<u32>; 20] = [
+    0xB5..=0xB5,
+    0x37A..=0x37A,
+    0x386..=0x3F5,
+    0x400..=0x481,
+    0x531..=0x556,
+    0x5D0..=0x5EA,
+    0x621..=0x63F,
+    0x641..=0x64A,
+    0x904..=0x939,
+    0xE01..=0xE2E,
+    0x1100..=0x11FF,
+    0x2E80..=0x2FD5,
+    0x3041..=0x3096,
+    0x30A1..=0x30FA,
+    0x3192..=0x319F,
+    0x3220..=0x3247,
+    0x3280..=0x32B0,
+    0x3400..=0x4DBF,
+    0x4E00..=0x9FFF,
+    0xAC00..=0xD7A3,
+];
+
+/// Replaces each character of a text with the smallest code points that equal it, and drops trailing spaces. The number is
+/// an index of [`FOLDED_COLLATIONS`].
+pub type Folding<'a> = &'a dyn Fn(usize, &str) -> Vec<u32>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Collation {
@@ -48,6 +78,10 @@ impl Collation {
         Self { rule: CollationRule::Folded(0), pads: true, has_same_bytes: true, is_weak: true };
     pub(crate) const BINARY: Self =
         Self { rule: CollationRule::Bytes, pads: false, has_same_bytes: true, is_weak: false };
+
+    /// Of the text that JSON functions return: `utf8mb4_bin`.
+    pub(crate) const JSON: Self =
+        Self { rule: CollationRule::Characters, pads: true, has_same_bytes: true, is_weak: true };
 
     /// `None` for a charset that is not supported.
     pub(crate) fn of(charset: &str, name: Option<&str>) -> Option<Self> {
@@ -79,6 +113,7 @@ impl Collation {
     /// The collation of an operation on two strings.
     pub(crate) fn with(self, other: Self) -> Checked<Self> {
         match (self, other) {
+            (Self::CONSTANT, _) => Ok(other),
             (own, _) if other.is_weak || own == other => Ok(own),
             (own, _) if own.is_weak => Ok(other),
             (Self::BINARY, text) | (text, Self::BINARY) if text.has_same_bytes => Ok(Self::BINARY),
@@ -95,6 +130,12 @@ impl Collation {
         }
     }
 
+    /// Whether this is the collation of a column in whose charset the bytes mean what they mean here.
+    pub(crate) fn can_hold(self, bytes: &[u8]) -> bool {
+        let is_text = bytes.is_ascii() || (self.has_same_bytes && str::from_utf8(bytes).is_ok());
+        !self.is_weak && (self.rule == CollationRule::Bytes || is_text)
+    }
+
     pub(crate) fn has_order(self) -> bool {
         self.has_same_bytes && matches!(self.rule, CollationRule::Bytes | CollationRule::Characters)
     }
@@ -102,12 +143,7 @@ impl Collation {
     /// Tells only equal from not equal, unless [`has_order`](Self::has_order).
     pub(crate) fn compare(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Ordering {
         match self.rule {
-            CollationRule::Folded(idx) => {
-                // Folding drops trailing spaces. For a NO PAD collation, an appended character preserves them.
-                let end = if self.pads { "" } else { "0" };
-                let key = |text| fold(idx, &(String::from_utf8_lossy(text) + end));
-                key(a).cmp(&key(b))
-            }
+            CollationRule::Folded(idx) => self.key(idx, a, fold).cmp(&self.key(idx, b, fold)),
             CollationRule::Characters if self.pads => {
                 let byte = |text: &[u8], idx: usize| text.get(idx).copied().unwrap_or(b' ');
                 let all = 0..a.len().max(b.len());
@@ -115,6 +151,29 @@ impl Collation {
             }
             CollationRule::Bytes | CollationRule::Characters | CollationRule::Unknown => a.cmp(b),
         }
+    }
+
+    /// The order of two strings, one of which has only ASCII characters. `None` if it depends on a character whose place
+    /// in the collation is not known.
+    pub(crate) fn order_beside_ascii(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Option<Ordering> {
+        let CollationRule::Folded(idx) = self.rule else { return Some(self.compare(a, b, fold)) };
+        let (a, b) = (self.key(idx, a, fold), self.key(idx, b, fold));
+        let padding = self.pads.then_some(u32::from(b' '));
+        let at = |key: &[u32], position: usize| key.get(position).copied().or(padding);
+        let mut pairs = (0..a.len().max(b.len())).map(|position| (at(&a, position), at(&b, position)));
+        match pairs.find(|(own, other)| own != other) {
+            None => Some(Ordering::Equal),
+            Some((Some(own), Some(other))) => Some(rank(idx, own)?.cmp(&rank(idx, other)?)),
+            Some((own, other)) => Some(own.is_some().cmp(&other.is_some())),
+        }
+    }
+
+    fn key(self, idx: usize, text: &[u8], fold: Folding<'_>) -> Vec<u32> {
+        // Folding drops trailing spaces. For a NO PAD collation, an appended character preserves them.
+        let end = if self.pads { "" } else { "0" };
+        let mut key = fold(idx, &(String::from_utf8_lossy(text) + end));
+        key.truncate(key.len().saturating_sub(end.len()));
+        key
     }
 
     pub(crate) fn is_same_character(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> bool {
@@ -125,4 +184,17 @@ impl Collation {
     pub(crate) fn characters(self, text: &[u8]) -> Vec<&[u8]> {
         text.chunk_by(|_, next| self.rule != CollationRule::Bytes && next & 0xc0 == 0x80).collect()
     }
+}
+
+/// Orders a folded character relative to the ASCII characters, in the collation with this index.
+fn rank(idx: usize, code_point: u32) -> Option<u32> {
+    let order = match FOLDED_COLLATIONS[idx] {
+        "utf8mb4_0900_ai_ci" => ASCII_IN_UCA_9,
+        "utf8mb4_unicode_ci" | "utf8mb4_unicode_520_ci" => ASCII_IN_UCA_4,
+        // There, `]` comes before `[` and `\`.
+        "gbk_chinese_ci" if (0x5B..=0x5D).contains(&code_point) => return Some(0x5B + (code_point - 0x5A) % 3),
+        _ => return Some(code_point),
+    };
+    let in_ascii = (0..).zip(order.chars()).find(|(_, c)| u32::from(*c) == code_point).map(|(rank, _)| rank);
+    in_ascii.or_else(|| AFTER_ASCII.iter().any(|letters| letters.contains(&code_point)).then_some(code_point))
 }

@@ -1,6 +1,6 @@
 //! A date with a time of day as MySQL stores it: it may be zero, or a day that no calendar has.
 
-use jiff::civil;
+use jiff::{Timestamp, civil, tz::TimeZone};
 
 /// Ordered by its fields, as servers order it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -14,16 +14,26 @@ pub struct DateTime {
     pub micros: u32,
 }
 
+/// What a type of dates stores, and so how its values are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precision {
+    Day,
+    /// With this number of fractional digits.
+    Second {
+        n_digits: u8,
+    },
+    /// Of a computed value, for which servers choose different precisions.
+    Unknown,
+}
+
+impl Precision {
+    pub(crate) const WHOLE_SECONDS: Self = Self::Second { n_digits: 0 };
+}
+
 impl DateTime {
-    /// Reads `2024-01-31` and `2024-01-31 23:59:59.5`. Servers disagree about other forms and about invalid dates.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        if ["0000-00-00", "0000-00-00 00:00:00"].contains(&text) {
-            return Some(Self::default());
-        }
-        const SHAPE: &str = "0000-00-00 00:00:00.000000";
-        let shape = text.replace(|c: char| c.is_ascii_digit(), "0");
-        let is_leap_second = text.get(17..19) == Some("60");
-        Self::of_calendar(text.parse().ok().filter(|_| SHAPE.starts_with(&shape) && !is_leap_second)?)
+    /// The local time in `zone`, `micros` microseconds after 1970 began.
+    pub(crate) fn of_instant(micros: i64, zone: &TimeZone) -> Option<Self> {
+        Self::of_calendar(zone.to_datetime(Timestamp::from_microsecond(micros).ok()?))
     }
 
     pub(crate) fn of_calendar(time: civil::DateTime) -> Option<Self> {
@@ -45,6 +55,25 @@ impl DateTime {
         let [hour, minute, second] = [self.hour, self.minute, self.second].map(u8::cast_signed);
         let nanos = i32::try_from(self.micros).ok()?.checked_mul(1000)?;
         Some(date.to_datetime(civil::Time::new(hour, minute, second, nanos).ok()?))
+    }
+
+    pub(crate) fn micros_of_day(self) -> i64 {
+        let seconds = [self.hour, self.minute, self.second].into_iter().fold(0, |sum, part| sum * 60 + i64::from(part));
+        seconds * 1_000_000 + i64::from(self.micros)
+    }
+
+    /// The text that a server returns for a value of this precision.
+    pub(crate) fn print(self, precision: Precision) -> String {
+        let Self { year, month, day, hour, minute, second, micros } = self;
+        let mut text = format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{micros:06}");
+        let length = match precision {
+            Precision::Day => "0000-00-00".len(),
+            Precision::Second { n_digits: 0 } => "0000-00-00 00:00:00".len(),
+            Precision::Second { n_digits } => "0000-00-00 00:00:00.".len() + usize::from(n_digits),
+            Precision::Unknown => text.len(),
+        };
+        text.truncate(length);
+        text
     }
 
     pub(crate) fn date(self) -> Self {

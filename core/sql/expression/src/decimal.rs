@@ -28,6 +28,15 @@ impl Decimal {
         Some(Self { digits: format!("{whole}{fraction}").parse().ok()?, scale: fraction.len().try_into().ok()? })
     }
 
+    pub(crate) fn scaled(digits: i128, scale: u32) -> Self {
+        Self { digits: digits.into(), scale }
+    }
+
+    /// The shortest decimal that reads back as this double. `None` if it is not finite.
+    pub(crate) fn of_f64(number: f64) -> Option<Self> {
+        Self::parse(&number.to_string())
+    }
+
     pub(crate) fn is_zero(&self) -> bool {
         self.digits.sign() == Sign::NoSign
     }
@@ -66,6 +75,12 @@ impl Decimal {
         Self { digits: &self.digits / &unit + &self.digits % &unit * 2_u8 / &unit, scale }
     }
 
+    /// The value as a `DECIMAL(precision, scale)`. `None` if it is too large for one.
+    pub(crate) fn fitted(&self, precision: u32, scale: u32) -> Option<Self> {
+        let fitted = self.round(scale).plus(&Self::scaled(0, scale));
+        (fitted.abs().digits < power(precision)).then_some(fitted)
+    }
+
     pub(crate) fn plus(&self, other: &Self) -> Self {
         let (a, b, scale) = self.aligned(other);
         Self { digits: a + b, scale }
@@ -97,6 +112,24 @@ impl Decimal {
         let scale = self.scale.max(other.scale);
         (&self.digits * power(scale - self.scale), &other.digits * power(scale - other.scale), scale)
     }
+}
+
+/// The number with which a string begins; 0 if there is none.
+pub(crate) fn leading_number(text: &[u8]) -> f64 {
+    numeric_prefix(text).parse().unwrap_or(0.0_f64).clamp(f64::MIN, f64::MAX)
+}
+
+/// The text of [`leading_number`].
+pub(crate) fn numeric_prefix(text: &[u8]) -> &str {
+    let skip = |from: usize, limit: usize, bytes: &[u8]| {
+        from + text.iter().skip(from).take(limit).take_while(|byte| bytes.contains(byte)).count()
+    };
+    let digits = |from| skip(from, usize::MAX, b"0123456789");
+    let start = skip(0, usize::MAX, b" \t");
+    let mantissa = digits(skip(digits(skip(start, 1, b"+-")), 1, b"."));
+    let exponent = digits(skip(skip(mantissa, 1, b"eE"), 1, b"+-"));
+    let up_to = |end: usize| str::from_utf8(&text[start..end]).ok().filter(|prefix| prefix.parse::<f64>().is_ok());
+    up_to(exponent).or_else(|| up_to(mantissa)).unwrap_or("0")
 }
 
 fn power(exponent: u32) -> BigInt {

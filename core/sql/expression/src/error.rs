@@ -9,6 +9,11 @@ pub enum Error {
     Refused { reason: String, character: usize, near: String },
 }
 
+/// Why a predicate has no verdict for a row: a server would fail, or its answer is not known. It contains no row value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Undecidable(pub(crate) &'static str);
+
 impl Error {
     pub(crate) fn at(text: &str, offset: usize, reason: impl Into<String>) -> Self {
         let (before, rest) = text.split_at_checked(offset).unwrap_or((text, ""));

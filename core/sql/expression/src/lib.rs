@@ -2,8 +2,9 @@
 //! changes that a task's `expression-filter` names.
 //!
 //! An [`Expression`] is parsed once, and compiled into a [`Predicate`] for each definition of its table. Whatever could
-//! not be evaluated as a server does it is refused in one of these two steps, with its position in the text. Evaluating
-//! never fails.
+//! not be evaluated as a server does it is refused in one of these two steps, with its position in the text. Where that
+//! depends on a row's value, as with a string that is not valid JSON, the row is [`Undecidable`]. Nothing is guessed
+//! (ADR 107).
 
 mod collation;
 mod compare;
@@ -12,6 +13,8 @@ mod decimal;
 mod error;
 mod filter;
 mod function;
+mod json;
+mod literal;
 mod predicate;
 mod syntax;
 mod term;
@@ -19,7 +22,7 @@ mod term;
 pub use collation::{FOLDED_COLLATIONS, Folding};
 pub use date_time::DateTime;
 pub use decimal::Decimal;
-pub use error::Error;
+pub use error::{Error, Undecidable};
 pub use filter::{Filter, FilteredChange};
 pub use jiff::tz::TimeZone;
 pub use predicate::{Expression, Predicate};

@@ -4,14 +4,17 @@
 //! node becomes a `Term`. `Folding` is the caller's function that maps a string to its comparison key in a
 //! case-insensitive collation.
 
+use std::cell::Cell;
+
 use dm_ddl::table::{DataType, Table};
-use jiff::{Timestamp, tz::TimeZone};
+use dm_model::UnixMillis;
+use jiff::tz::TimeZone;
 
 use crate::{
     collation::{Collation, CollationRule, Folding},
-    date_time::DateTime,
+    date_time::Precision,
     decimal::Decimal,
-    error::Error,
+    error::{Error, Undecidable},
     function::{self, pattern},
     syntax::{self, SyntaxKind, SyntaxNode},
     term::{Row, SqlValue, Term, Type},
@@ -53,29 +56,39 @@ impl Expression {
         found
     }
 
-    /// TIMESTAMP columns are read in `zone`, and refused without one.
-    pub fn compile(&self, table: &Table, zone: Option<&TimeZone>) -> Result<Predicate, Error> {
-        let mut compiler = Compiler { text: &self.text, table, zone, columns: Vec::new(), ignores_case: false };
+    /// # Errors
+    /// The table lacks a column, or the types of the operands do not allow an exact evaluation.
+    pub fn compile(&self, table: &Table) -> Result<Predicate, Error> {
+        let mut compiler = Compiler { text: &self.text, table, columns: Vec::new(), ignores_case: false };
         let term = compiler.term(&self.root)?;
-        if !term.of_type.is_integer() {
-            return Err(Error::at(&self.text, self.root.at, "expected a condition"));
-        }
+        let result = term.to_integer().map_err(|_| Error::at(&self.text, self.root.at, "expected a condition"))?;
+        let term = Term::condition(move |row| Some(result(row)? == 1));
         Ok(Predicate { term, columns: compiler.columns, ignores_case: compiler.ignores_case })
     }
 }
 
 impl Predicate {
     /// True when the result is 1, as in the original DM. `values` are those of [`columns`](Self::columns), in this
-    /// order; `None` is NULL.
-    pub fn holds(&self, values: &[Option<SqlValue>], fold: Folding<'_>) -> bool {
-        matches!((self.term.get)(&Row { values, fold }), Some(SqlValue::Exact(result)) if result.compare(&1.into()).is_eq())
+    /// order; `None` is NULL. `zone` is the zone of local times, and `now` the timestamp of the row's binlog event.
+    ///
+    /// # Errors
+    /// A server's answer for these values is not known.
+    pub fn holds(
+        &self,
+        values: &[Option<SqlValue>],
+        zone: &TimeZone,
+        now: Option<UnixMillis>,
+        fold: Folding<'_>,
+    ) -> Result<bool, Undecidable> {
+        let row = Row { values, fold, zone, now, undecidable: Cell::new(None) };
+        let is_true = matches!((self.term.get)(&row), Some(SqlValue::Exact(result)) if !result.is_zero());
+        row.undecidable.get().map_or(Ok(is_true), Err)
     }
 }
 
 struct Compiler<'a> {
     text: &'a str,
     table: &'a Table,
-    zone: Option<&'a TimeZone>,
     columns: Vec<usize>,
     ignores_case: bool,
 }
@@ -85,9 +98,8 @@ impl Compiler<'_> {
         let term = match &node.form {
             SyntaxKind::Null => Ok(Term::new(Type::Null, |_| None)),
             SyntaxKind::Number(text) => number(text).ok_or("this form of a number is not supported"),
-            SyntaxKind::Text(text) => {
-                Ok(Term::constant(Type::String(Collation::CONSTANT), SqlValue::String(text.clone().into_bytes())))
-            }
+            SyntaxKind::Boolean(truth) => Ok(Term::constant(Type::Boolean, SqlValue::Exact(i128::from(*truth).into()))),
+            SyntaxKind::Text(text) => Ok(Term::text_constant(text)),
             SyntaxKind::Column(name) => {
                 return self.column(name).ok_or_else(|| Error::UnknownColumn { name: name.clone() });
             }
@@ -105,15 +117,7 @@ impl Compiler<'_> {
             self.columns.push(idx);
         }
         let slot = self.columns.iter().position(|known| *known == idx)?;
-        let zone = self.zone.cloned();
-        let term = Term::new(self.column_type(idx), move |row| match (row.values.get(slot)?.as_ref()?, &zone) {
-            (SqlValue::Timestamp(0), _) => Some(SqlValue::DateTime(DateTime::default())),
-            (SqlValue::Timestamp(micros), Some(zone)) => {
-                DateTime::of_calendar(zone.to_datetime(Timestamp::from_microsecond(*micros).ok()?))
-                    .map(SqlValue::DateTime)
-            }
-            (value, _) => Some(value.clone()),
-        });
+        let term = Term::new(self.column_type(idx), move |row| row.values.get(slot)?.clone());
         self.ignores_case |= term.of_type.is_string() && matches!(term.collation().rule, CollationRule::Folded(_));
         Some(term)
     }
@@ -130,11 +134,9 @@ impl Compiler<'_> {
             T::Year => Type::Year,
             T::Decimal { .. } => Type::Decimal,
             T::Float | T::Double => Type::Double,
-            T::Timestamp { .. } if self.zone.is_none() => {
-                Type::Other("a TIMESTAMP column needs `timezone` in the task file")
-            }
-            T::Date | T::DateTime { .. } | T::Timestamp { .. } => Type::DateTime,
-            T::Time { .. } => Type::Time,
+            T::Date => Type::DateTime(Precision::Day),
+            T::DateTime { fsp } | T::Timestamp { fsp } => Type::DateTime(Precision::Second { n_digits: fsp }),
+            T::Time { .. } => Type::Time { is_column: true },
             T::Char { .. } | T::VarChar { .. } | T::TinyText | T::Text | T::MediumText | T::LongText => {
                 collation.map_or(unknown_charset, Type::String)
             }
@@ -142,7 +144,8 @@ impl Compiler<'_> {
             T::Binary { .. } | T::VarBinary { .. } | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => {
                 Type::String(Collation::BINARY)
             }
-            T::Json | T::Geometry { .. } | T::Vector { .. } | T::Uuid | T::Inet4 | T::Inet6 | T::Other { .. } => {
+            T::Json => Type::Json,
+            T::Geometry { .. } | T::Vector { .. } | T::Uuid | T::Inet4 | T::Inet6 | T::Other { .. } => {
                 Type::Other("only IS NULL is supported for a column of this type")
             }
         }
@@ -150,10 +153,9 @@ impl Compiler<'_> {
 }
 
 fn number(text: &str) -> Option<Term> {
-    for (prefix, radix) in [("0x", 16), ("0b", 2), ("b'", 2)] {
+    for (prefix, n_bits) in [("0x", 4), ("x'", 4), ("0b", 1), ("b'", 1)] {
         if let Some(digits) = text.strip_prefix(prefix) {
-            let number = u64::from_str_radix(digits.trim_end_matches('\''), radix).ok()?;
-            return Some(Term::constant(Type::Bits, SqlValue::Exact(i128::from(number).into())));
+            return binary_literal(digits.trim_end_matches('\''), n_bits);
         }
     }
     Some(match Decimal::parse(text) {
@@ -164,4 +166,12 @@ fn number(text: &str) -> Option<Term> {
             Term::constant(Type::Double, SqlValue::Double(text.parse().ok().filter(|number: &f64| number.is_finite())?))
         }
     })
+}
+
+/// Each digit stands for `n_bits` bits.
+fn binary_literal(digits: &str, n_bits: usize) -> Option<Term> {
+    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 1 << n_bits).ok();
+    let text = digits.as_bytes().rchunks(8 / n_bits).rev().map(byte).collect::<Option<Vec<u8>>>()?;
+    let number = text.iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte));
+    Some(Term::constant(Type::BinaryLiteral { is_number: text.len() <= 8 }, SqlValue::Dual { text, number }))
 }

@@ -16,7 +16,7 @@ const LEVELS: [&[&str]; 10] = [
     &["XOR"],
     &["AND", "&&"],
     &["<=>", "<=", ">=", "<>", "!=", "=", "<", ">", "IS"],
-    &["NOT", "IN", "BETWEEN", "LIKE", "REGEXP", "RLIKE"],
+    &["NOT", "IN", "BETWEEN", "LIKE", "REGEXP", "RLIKE", "MEMBER"],
     &["|"],
     &["&"],
     &["+", "-"],
@@ -50,6 +50,7 @@ pub(crate) struct SyntaxNode {
 #[derive(Debug, Clone)]
 pub(crate) enum SyntaxKind {
     Null,
+    Boolean(bool),
     Number(String),
     Text(String),
     Column(String),
@@ -111,6 +112,10 @@ impl ExpressionParser<'_> {
                 let test = self.call(at, &format!("IS {what}"), operands)?;
                 return if is_negated { self.call(at, "NOT", vec![test]) } else { Ok(test) };
             }
+            "MEMBER" => {
+                self.expect("OF")?;
+                operands.extend(self.arguments()?);
+            }
             "IN" => operands.extend(self.arguments()?),
             "BETWEEN" => {
                 operands.push(self.expression(level + 1)?);
@@ -146,35 +151,52 @@ impl ExpressionParser<'_> {
         }
         if self.take("INTERVAL") {
             let amount = self.expression(0)?;
-            let SyntaxKind::Column(unit) = self.operand()?.form else {
-                return Err(self.error("expected a unit such as DAY"));
-            };
-            let unit = SyntaxNode { at, form: SyntaxKind::Text(unit.to_uppercase()), depth: 0 };
+            let unit = self.unit()?;
             return self.call(at, "INTERVAL", vec![amount, unit]);
         }
-        self.operand()
+        let operand = self.operand()?;
+        if matches!(operand.form, SyntaxKind::Column(_)) { self.json_path(operand) } else { Ok(operand) }
+    }
+
+    /// The column, with the `->'$.a'` or `->>'$.a'` that may follow it.
+    fn json_path(&mut self, column: SyntaxNode) -> Result<SyntaxNode, Error> {
+        let (at, unquotes) = (self.at(), self.take("->>"));
+        if !unquotes && !self.take("->") {
+            return Ok(column);
+        }
+        let path = self.operand()?;
+        let value = self.call(at, "JSON_EXTRACT", vec![column, path])?;
+        if unquotes { self.call(at, "JSON_UNQUOTE", vec![value]) } else { Ok(value) }
     }
 
     fn operand(&mut self) -> Result<SyntaxNode, Error> {
         let (at, expected) = (self.at(), self.error("expected a column, a value or a function"));
-        let is_operator = self.operator().is_some();
+        // MEMBER is no reserved word, so a column may have this name.
+        let is_operator = self.operator().is_some_and(|(_, name)| name != "MEMBER");
         let Some((token, rest)) = self.tokens.split_first() else { return Err(expected) };
         self.tokens = rest;
         let raw = &self.text[token.span.start..token.span.end];
+        let is_before_text = rest.first().is_some_and(|next| next.kind == TokenKind::Text);
         let form = match (token.kind, raw.to_uppercase().as_str()) {
             (TokenKind::Number, _) => SyntaxKind::Number(raw.to_lowercase()),
             (TokenKind::Text, _) => SyntaxKind::Text(unquote(raw.trim_start_matches(['n', 'N']))),
             (TokenKind::QuotedName, _) => SyntaxKind::Column(raw[1..raw.len() - 1].replace("``", "`")),
             (TokenKind::Word, "NULL") => SyntaxKind::Null,
-            (TokenKind::Word, "TRUE") => SyntaxKind::Number("1".to_owned()),
-            (TokenKind::Word, "FALSE") => SyntaxKind::Number("0".to_owned()),
+            (TokenKind::Word, "TRUE") => SyntaxKind::Boolean(true),
+            (TokenKind::Word, "FALSE") => SyntaxKind::Boolean(false),
+            (TokenKind::Word, "_UTF8MB4" | "_UTF8MB3" | "_UTF8") if is_before_text => return self.operand(),
+            (TokenKind::Word, name @ ("DATE" | "TIME" | "TIMESTAMP")) if is_before_text => {
+                let text = self.operand()?;
+                return self.call(at, name, vec![text]);
+            }
+            (TokenKind::Word, "CAST") if self.n_tokens_of("(").is_some() => return self.cast(at),
             (TokenKind::Word, name)
                 if self.n_tokens_of("(").is_some() || BARE_FUNCTIONS.contains(&name) || name == "CASE" =>
             {
                 if !(self.is_function)(name) || (is_operator && name != "MOD") {
                     return Err(Error::at(self.text, at, format!("{name} is not supported")));
                 }
-                let arguments = self.arguments()?;
+                let arguments = self.arguments_of(name)?;
                 return self.call(at, name, arguments);
             }
             (TokenKind::Word, _) if !is_operator => SyntaxKind::Column(raw.to_owned()),
@@ -183,8 +205,60 @@ impl ExpressionParser<'_> {
         Ok(SyntaxNode { at, form, depth: 0 })
     }
 
+    /// `CAST(value AS DECIMAL(5, 2))` becomes a call of `CAST AS DECIMAL` with three arguments.
+    fn cast(&mut self, at: usize) -> Result<SyntaxNode, Error> {
+        self.expect("(")?;
+        let mut arguments = vec![self.expression(0)?];
+        self.expect("AS")?;
+        let name = format!("CAST AS {}", self.word("expected a type")?);
+        if !(self.is_function)(&name) {
+            return Err(Error::at(self.text, at, format!("{name} is not supported")));
+        }
+        let has_integer = name.ends_with("SIGNED") && (self.take("INTEGER") || self.take("INT"));
+        if !has_integer && self.n_tokens_of("(").is_some() {
+            arguments.extend(self.arguments()?);
+        }
+        self.expect(")")?;
+        self.call(at, &name, arguments)
+    }
+
+    /// The arguments of a function. Some functions have none, or a unit of time as their first.
+    fn arguments_of(&mut self, function: &str) -> Result<Vec<SyntaxNode>, Error> {
+        if !self.take("(") || self.take(")") {
+            return Ok(Vec::new());
+        }
+        let separator = match function {
+            "EXTRACT" => "FROM",
+            "TIMESTAMPADD" | "TIMESTAMPDIFF" => ",",
+            _ => return self.rest_of_list(),
+        };
+        let mut arguments = vec![self.unit()?];
+        self.expect(separator)?;
+        arguments.extend(self.rest_of_list()?);
+        Ok(arguments)
+    }
+
+    /// A unit of time, as a string.
+    fn unit(&mut self) -> Result<SyntaxNode, Error> {
+        let at = self.at();
+        Ok(SyntaxNode { at, form: SyntaxKind::Text(self.word("expected a unit such as DAY")?), depth: 0 })
+    }
+
+    /// The next word, in upper case.
+    fn word(&mut self, expected: &str) -> Result<String, Error> {
+        let next = self.tokens.split_first().filter(|(token, _)| token.kind == TokenKind::Word);
+        let Some((token, rest)) = next else { return Err(self.error(expected)) };
+        self.tokens = rest;
+        Ok(self.text[token.span.start..token.span.end].to_uppercase())
+    }
+
     fn arguments(&mut self) -> Result<Vec<SyntaxNode>, Error> {
         self.expect("(")?;
+        self.rest_of_list()
+    }
+
+    /// Expressions with commas between them, and the closing bracket.
+    fn rest_of_list(&mut self) -> Result<Vec<SyntaxNode>, Error> {
         let mut arguments = vec![self.expression(0)?];
         while self.take(",") {
             arguments.push(self.expression(0)?);

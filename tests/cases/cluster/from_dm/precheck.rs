@@ -45,7 +45,7 @@ async fn precheck_items() -> Result<()> {
         ("meta_position", from("binlog-pos: 999999999"), "no event begins", false),
         ("meta_position", from("binlog-gtid: nonsense"), "is not valid", false),
         ("meta_position", from("binlog-gtid: '3e11fa47-71ca-11e1-9e33-c80aa9429562:1'"), "the source lacks", false),
-        ("all", filtered("v < 'a'"), "at character 3", false),
+        ("all", filtered("v < 'ä'"), "at character 3", false),
         ("all", filtered("v = 'a'"), "DM compares bytes", true),
         ("all", filtered("gone = 1"), "leaves out nothing", true),
     ] {

@@ -51,7 +51,7 @@ async fn updates_of_a_task() -> Result<()> {
 
     let epochs = bench.epochs("changed").await?;
     let mistyped = text.replace(INSTANCE, &format!("expression-filters: [e]\n    {INSTANCE}"))
-        + "expression-filter: {e: {schema: changed, table: t, insert-value-expr: 'v > \"a\"'}}";
+        + "expression-filter: {e: {schema: changed, table: t, insert-value-expr: 'v > \"ä\"'}}";
     for flags in [&["--dry-run"][..], &[]] {
         refused(&update(&text.replace("password: \"dm\"", "password: wrong"), flags).await?, 10001)?;
         refused(&update(&mistyped, flags).await?, 26005)?;

@@ -9,11 +9,12 @@ use dm_binlog::RowsKind;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_expression::{
     DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, FilteredChange, Predicate, SqlValue, TimeZone,
+    Undecidable,
 };
-use dm_model::{Flavor, TableName};
+use dm_model::{Flavor, TableName, UnixMillis};
 
 use crate::{
-    keys::collation::{Fold, fold_of_collation, push_folded},
+    keys::collation::{Fold, fold_of_collation},
     literal::{Dialect, charset::Charset},
 };
 
@@ -27,24 +28,44 @@ pub enum Error {
     },
     #[error("a value of column `{column}` is not valid for its type or its charset")]
     Value { column: String },
+    #[error("the filter `{name}` has no result for a row")]
+    Undecidable {
+        name: String,
+        #[source]
+        source: Undecidable,
+    },
 }
 
 /// The expression filters of a subtask.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct ExpressionFilters {
     pub filters: Vec<Filter>,
-    /// The time zone in which TIMESTAMP columns are evaluated.
-    pub zone: Option<TimeZone>,
+    /// The time zone in which TIMESTAMP columns and `NOW()` are evaluated.
+    pub zone: TimeZone,
+}
+
+impl Default for ExpressionFilters {
+    fn default() -> Self {
+        Self { filters: Vec::new(), zone: TimeZone::UTC }
+    }
 }
 
 /// The filters of one table, compiled for one definition.
 #[derive(Debug)]
 pub struct RowFilter {
     table_def: Table,
-    /// Each filter's kind of change, with its predicates for the before and the after image.
-    filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
+    filters: Vec<CompiledFilter>,
+    zone: TimeZone,
     /// For each supported collation, the normalization that maps strings that are equal in it to the same bytes.
     folds: [Fold; FOLDED_COLLATIONS.len()],
+}
+
+#[derive(Debug)]
+struct CompiledFilter {
+    name: String,
+    change: FilteredChange,
+    /// For the before and the after image. An absent predicate is true.
+    predicates: [Option<Predicate>; 2],
 }
 
 /// Compiled filters by table, with the version of the definitions for which they were compiled.
@@ -54,49 +75,68 @@ impl RowFilter {
     pub fn compile<'a>(
         of_table: impl Iterator<Item = &'a Filter>,
         table_def: &Table,
-        zone: Option<&TimeZone>,
+        zone: &TimeZone,
         source: Flavor,
     ) -> Result<Self, Error> {
-        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def, zone)).transpose();
+        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def)).transpose();
         let mut filters = Vec::new();
         for filter in of_table {
             match compile(&filter.old).and_then(|old| Ok([old, compile(&filter.new)?])) {
-                Ok(predicates) => filters.push((filter.change, predicates)),
+                Ok(predicates) => {
+                    filters.push(CompiledFilter { name: filter.name.clone(), change: filter.change, predicates })
+                }
                 Err(dm_expression::Error::UnknownColumn { .. }) => {}
                 Err(source) => return Err(Error::Compile { name: filter.name.clone(), source }),
             }
         }
         let dialect = if source == Flavor::MariaDb { Dialect::MariaDb } else { Dialect::MySql };
         let folds = FOLDED_COLLATIONS.map(|name| fold_of_collation(name, None, dialect));
-        Ok(Self { table_def: table_def.clone(), filters, folds })
+        Ok(Self { table_def: table_def.clone(), filters, zone: zone.clone(), folds })
     }
 
     /// Whether a filter for this kind of change needs the value of the column with this index.
     pub fn reads(&self, kind: RowsKind, column: usize) -> bool {
-        self.of(kind).flatten().flatten().any(|predicate| predicate.columns.contains(&column))
+        self.of(kind)
+            .flat_map(|filter| &filter.predicates)
+            .flatten()
+            .any(|predicate| predicate.columns.contains(&column))
     }
 
-    /// Whether a filter drops the change. `images`: the before and the after image.
-    pub fn drops(&self, kind: RowsKind, images: [&[dm_binlog::Value<'_>]; 2]) -> Result<bool, Error> {
-        for [old, new] in self.of(kind) {
-            if self.holds(old.as_ref(), images[0])? && self.holds(new.as_ref(), images[1])? {
+    /// Whether a filter drops the change. `images`: the before and the after image. `now`: the timestamp of its event.
+    ///
+    /// # Errors
+    /// A filter has no result for these values.
+    pub fn drops(
+        &self,
+        kind: RowsKind,
+        images: [&[dm_binlog::Value<'_>]; 2],
+        now: Option<UnixMillis>,
+    ) -> Result<bool, Error> {
+        for CompiledFilter { name, predicates: [old, new], .. } in self.of(kind) {
+            if self.holds(name, old.as_ref(), images[0], now)? && self.holds(name, new.as_ref(), images[1], now)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn of(&self, kind: RowsKind) -> impl Iterator<Item = &[Option<Predicate>; 2]> {
+    fn of(&self, kind: RowsKind) -> impl Iterator<Item = &CompiledFilter> {
         let wanted = match kind {
             RowsKind::Insert => FilteredChange::Insert,
             RowsKind::Update => FilteredChange::Update,
             RowsKind::Delete => FilteredChange::Delete,
         };
-        self.filters.iter().filter(move |(change, _)| *change == wanted).map(|(_, predicates)| predicates)
+        self.filters.iter().filter(move |filter| filter.change == wanted)
     }
 
-    /// Whether the predicate is true for the row. An absent predicate is true.
-    fn holds(&self, predicate: Option<&Predicate>, row: &[dm_binlog::Value<'_>]) -> Result<bool, Error> {
+    /// Whether this predicate of the filter `name` is true for the row.
+    fn holds(
+        &self,
+        name: &str,
+        predicate: Option<&Predicate>,
+        row: &[dm_binlog::Value<'_>],
+        now: Option<UnixMillis>,
+    ) -> Result<bool, Error> {
         let Some(predicate) = predicate else { return Ok(true) };
         let value = |idx: &usize| {
             let column = &self.table_def.columns[*idx];
@@ -107,11 +147,9 @@ impl RowFilter {
             }
         };
         let values = predicate.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?;
-        Ok(predicate.holds(&values, &|collation, text| {
-            let mut folded = Vec::new();
-            push_folded(self.folds[collation], text, &mut folded);
-            folded
-        }))
+        let fold = |collation: usize, text: &str| self.folds[collation].code_points(text);
+        let verdict = predicate.holds(&values, &self.zone, now, &fold);
+        verdict.map_err(|source| Error::Undecidable { name: name.to_owned(), source })
     }
 }
 
@@ -144,29 +182,36 @@ fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Opti
             let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
             SqlValue::Time((seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 })
         }
-        Logged::Enum(0) => SqlValue::String(Vec::new()),
-        Logged::Enum(number) => SqlValue::String(members.get(usize::from(number) - 1)?.clone().into_bytes()),
+        Logged::Enum(0) => SqlValue::Dual { text: Vec::new(), number: 0 },
+        Logged::Enum(number) => {
+            SqlValue::Dual { text: members.get(usize::from(number) - 1)?.clone().into_bytes(), number: number.into() }
+        }
         Logged::Set(bits) => {
             let chosen =
                 (0..64).zip(members).filter(|(bit, _)| (bits >> bit) & 1 == 1).map(|(_, member)| member.as_str());
-            SqlValue::String(chosen.collect::<Vec<_>>().join(",").into_bytes())
+            SqlValue::Dual { text: chosen.collect::<Vec<_>>().join(",").into_bytes(), number: bits }
         }
-        Logged::Bytes(bytes) => SqlValue::String(string(table, column, bytes)?),
-        Logged::OwnedBytes(ref bytes) => SqlValue::String(string(table, column, bytes)?),
-        Logged::Json(_) | Logged::OwnedJsonText(_) | Logged::Geometry(_) | Logged::Vector(_) => SqlValue::Other,
+        Logged::Bytes(bytes) => string(table, column, bytes)?,
+        Logged::OwnedBytes(ref bytes) => string(table, column, bytes)?,
+        Logged::OwnedJsonText(ref text) => string(table, column, text.as_bytes())?,
+        Logged::Json(binary) => string(table, column, dm_binlog::json::to_text(binary).ok()?.as_bytes())?,
+        Logged::Geometry(_) | Logged::Vector(_) => SqlValue::Other,
         Logged::Null => return None,
     })
 }
 
-fn string(table: &Table, column: &Column, bytes: &[u8]) -> Option<Vec<u8>> {
+fn string(table: &Table, column: &Column, bytes: &[u8]) -> Option<SqlValue> {
+    if column.data_type == DataType::Json {
+        return SqlValue::parse_json(bytes);
+    }
     let charset = Charset::of_column(table, column, Dialect::TiDb);
     if column.data_type.has_charset() && charset != Charset::Binary {
-        return Some(charset.decode(bytes)?.into_owned().into_bytes());
+        return Some(SqlValue::String(charset.decode(bytes)?.into_owned().into_bytes()));
     }
     let mut bytes = bytes.to_vec();
     // The binlog omits the trailing zero bytes of a BINARY value.
     if let DataType::Binary { n_bytes } = column.data_type {
         bytes.resize(bytes.len().max(n_bytes as usize), 0);
     }
-    Some(bytes)
+    Some(SqlValue::String(bytes))
 }

@@ -1,13 +1,17 @@
-//! Functions on dates. Those that need a calendar give NULL for a date with a zero month or day.
+//! The parts of a date. Functions that need a calendar give NULL for a date with a zero month or day.
 
-use jiff::Span;
+use std::sync::Arc;
+
+use jiff::{Span, civil};
 
 use crate::{
-    collation::Collation,
-    date_time::DateTime,
+    date_time::{DateTime, Precision},
     error::{ARGUMENTS, Checked},
-    term::{SqlValue, Term, Type},
+    term::{Getter, SqlValue, Term, Type},
 };
+
+/// The bit of WEEK's mode by which the first days of January may belong to the last week of the year before.
+const NO_WEEK_ZERO: i64 = 2;
 
 pub(super) fn field(terms: &[Term], field: fn(DateTime) -> Option<i32>) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
@@ -15,10 +19,69 @@ pub(super) fn field(terms: &[Term], field: fn(DateTime) -> Option<i32>) -> Check
     Ok(Term::integer(move |row| field(time(row)?)))
 }
 
-pub(super) fn date(terms: &[Term]) -> Checked<Term> {
+/// HOUR and the like. `field` gets the microseconds of a TIME, or those since midnight.
+pub(super) fn time_field(terms: &[Term], field: fn(i64) -> i64) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    let micros = time_of_day(term)?;
+    Ok(Term::integer(move |row| micros(row).map(field)))
+}
+
+/// `EXTRACT(unit FROM date)`.
+pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
+    let [unit, date] = terms else { return Err(ARGUMENTS) };
+    if !date.of_type.is_date() && date.constant.is_none() {
+        return Err("expected a date; `CAST(text AS DATETIME)` converts a string");
+    }
+    let part: fn(DateTime) -> Option<i32> = match unit.constant_text() {
+        Some("YEAR") => |time| Some(time.year.into()),
+        Some("YEAR_MONTH") => |time| Some(i32::from(time.year) * 100 + i32::from(time.month)),
+        Some("QUARTER") => |time| Some(time.month.div_ceil(3).into()),
+        Some("MONTH") => |time| Some(time.month.into()),
+        Some("WEEK") => |time| Some(year_and_week(time, 0)?.1),
+        Some("DAY") => |time| Some(time.day.into()),
+        Some("HOUR") => |time| Some(time.hour.into()),
+        Some("MINUTE") => |time| Some(time.minute.into()),
+        Some("SECOND") => |time| Some(time.second.into()),
+        Some("MICROSECOND") => |time| time.micros.try_into().ok(),
+        _ => return Err("this unit of time is not supported"),
+    };
+    field(&terms[1..], part)
+}
+
+/// DATE and LAST_DAY.
+pub(super) fn day(terms: &[Term], day: fn(DateTime) -> Option<DateTime>) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let time = term.to_date_time()?;
-    Ok(Term::new(Type::DateTime, move |row| Some(SqlValue::DateTime(time(row)?.date()))))
+    Ok(Term::new(Type::DateTime(Precision::Day), move |row| Some(SqlValue::DateTime(day(time(row)?)?.date()))))
+}
+
+pub(super) fn date(terms: &[Term]) -> Checked<Term> {
+    day(terms, Some)
+}
+
+pub(super) fn timestamp(terms: &[Term]) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    match term.of_type {
+        Type::DateTime(Precision::Day) => {
+            Ok(Term { of_type: Type::DateTime(Precision::WHOLE_SECONDS), ..term.clone() })
+        }
+        Type::DateTime(Precision::Second { .. } | Precision::Unknown) => Ok(term.clone()),
+        _ => {
+            let time = term.to_date_time()?;
+            Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| time(row).map(SqlValue::DateTime)))
+        }
+    }
+}
+
+pub(super) fn time(terms: &[Term]) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    let micros = match term.constant_text() {
+        Some(text) if text.contains(':') => term.to_time()?,
+        _ if term.of_type == Type::DateTime(Precision::WHOLE_SECONDS) => time_of_day(term)?,
+        // Servers would compare '07:30:00.000' with a string as text.
+        _ => return Err("expected a DATETIME or a TIMESTAMP without fractions of seconds; use TIME_TO_SEC for others"),
+    };
+    Ok(Term::new(Type::Time { is_column: false }, move |row| micros(row).map(SqlValue::Time)))
 }
 
 pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
@@ -27,65 +90,52 @@ pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
     Ok(Term::integer(move |row| Some((a(row)?.to_calendar()?.date() - b(row)?.to_calendar()?.date()).get_days())))
 }
 
-/// `INTERVAL amount unit`, as a number of months or of seconds.
-pub(super) fn interval(terms: &[Term]) -> Checked<Term> {
-    let [amount, unit] = terms else { return Err(ARGUMENTS) };
-    let (in_months, factor) = match unit.constant_text() {
-        Some("SECOND") => (false, 1),
-        Some("MINUTE") => (false, 60),
-        Some("HOUR") => (false, 3600),
-        Some("DAY") => (false, 86_400),
-        Some("WEEK") => (false, 7 * 86_400),
-        Some("MONTH") => (true, 1),
-        Some("QUARTER") => (true, 3),
-        Some("YEAR") => (true, 12),
-        _ => return Err("this unit of time is not supported"),
-    };
-    let amount = amount.to_integer()?;
-    Ok(Term { of_type: Type::Interval { in_months }, ..Term::integer(move |row| amount(row)?.checked_mul(factor)) })
+pub(super) fn week(terms: &[Term]) -> Checked<Term> {
+    let (time, mode) = with_mode(terms)?;
+    Ok(Term::integer(move |row| Some(year_and_week(time(row)?, mode)?.1)))
 }
 
-pub(super) fn has_interval(terms: &[Term]) -> bool {
-    terms.iter().any(|term| matches!(term.of_type, Type::Interval { .. }))
-}
-
-/// DATE_ADD if `sign` is 1, DATE_SUB if it is -1.
-pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
-    let [time, interval] = terms else { return Err(ARGUMENTS) };
-    let Type::Interval { in_months } = interval.of_type else { return Err("expected a date, and then an INTERVAL") };
-    let (time, amount) = (time.to_date_time()?, Term { of_type: Type::Integer, ..interval.clone() }.to_integer()?);
-    Ok(Term::new(Type::DateTime, move |row| {
-        let amount = i64::try_from(amount(row)?).ok()?.checked_mul(sign)?;
-        let span = if in_months { Span::new().try_months(amount) } else { Span::new().try_seconds(amount) };
-        DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?).map(SqlValue::DateTime)
+pub(super) fn year_week(terms: &[Term]) -> Checked<Term> {
+    let (time, mode) = with_mode(terms)?;
+    Ok(Term::integer(move |row| {
+        year_and_week(time(row)?, mode | NO_WEEK_ZERO).map(|(year, week)| i32::from(year) * 100 + week)
     }))
 }
 
-pub(super) fn format(terms: &[Term]) -> Checked<Term> {
-    let [time, pattern] = terms else { return Err(ARGUMENTS) };
-    let pattern = pattern.constant_text().filter(|text| !text.is_empty() && print(DateTime::default(), text).is_some());
-    let pattern =
-        pattern.ok_or("the format must be a constant string with only %Y, %m, %d, %H, %i, %s and %f")?.to_owned();
-    let time = time.to_date_time()?;
-    Ok(Term::string(Collation::CONSTANT, move |row| print(time(row)?, &pattern).map(String::into_bytes)))
+fn with_mode(terms: &[Term]) -> Checked<(Getter<DateTime>, i64)> {
+    let (time, mode) = match terms {
+        [time] => (time, Some(0)),
+        [time, mode] => (time, mode.constant_integer().filter(|mode| (0..8).contains(mode))),
+        _ => return Err(ARGUMENTS),
+    };
+    Ok((time.to_date_time()?, mode.ok_or("the mode must be a constant from 0 to 7")?))
 }
 
-fn print(time: DateTime, pattern: &str) -> Option<String> {
-    let mut parts = pattern.split('%');
-    let mut text = parts.next()?.to_owned();
-    for part in parts {
-        let (letter, rest) = part.split_at_checked(1)?;
-        let (number, width) = match letter {
-            "f" => (time.micros, 6),
-            "Y" => (time.year.into(), 4),
-            "m" => (time.month.into(), 2),
-            "d" => (time.day.into(), 2),
-            "H" => (time.hour.into(), 2),
-            "i" => (time.minute.into(), 2),
-            "s" | "S" => (time.second.into(), 2),
-            _ => return None,
-        };
-        text.push_str(&format!("{number:0width$}{rest}"));
+/// The modes are those of WEEK in the MySQL manual.
+fn year_and_week(time: DateTime, mode: i64) -> Option<(i16, i32)> {
+    let date = time.to_calendar()?.date();
+    let first_weekday = if mode & 1 == 0 { civil::Weekday::Sunday } else { civil::Weekday::Monday };
+    // Week 1 is the first one with four days in the year, or else the first one with all seven.
+    let in_week_one = if [1, 3, 4, 6].contains(&mode) { 4 } else { 7 };
+    let week_in = |year: i16| {
+        let day = civil::Date::new(year, 1, in_week_one).ok()?;
+        let start = day.checked_sub(Span::new().days(day.weekday().since(first_weekday))).ok()?;
+        Some((year, (date - start).get_days().div_euclid(7) + 1))
+    };
+    if mode & NO_WEEK_ZERO == 0 {
+        return week_in(date.year());
     }
-    Some(text)
+    [1, 0, -1].into_iter().filter_map(|distance| week_in(date.year() + distance)).find(|(_, week)| *week > 0)
+}
+
+/// Servers would read a string that has only a date as a time, so strings are refused.
+fn time_of_day(term: &Term) -> Checked<Getter<i64>> {
+    if term.of_type.is_time() {
+        return term.to_time();
+    }
+    if term.of_type.is_string() && !term.constant_text().is_some_and(|text| text.contains(':') && text.contains('-')) {
+        return Err("expected a date or a TIME; `CAST(text AS DATETIME)` converts a string");
+    }
+    let time = term.to_date_time()?;
+    Ok(Arc::new(move |row| time(row).map(DateTime::micros_of_day)))
 }

@@ -3,7 +3,8 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use crate::{
-    compare::compare,
+    compare::{compare, converted},
+    date_time::Precision,
     error::{ARGUMENTS, Checked},
     term::{Getter, SqlValue, Term, Type, common_collation},
 };
@@ -19,7 +20,7 @@ pub(super) fn and(terms: &[Term]) -> Checked<Term> {
 /// `WINNER` if one condition has this value; else NULL if one is NULL.
 fn decided_by<const WINNER: bool>(conditions: impl IntoIterator<Item = Checked<Getter<bool>>>) -> Checked<Term> {
     let conditions = conditions.into_iter().collect::<Checked<Vec<_>>>()?;
-    Ok(Term::integer(move |row| {
+    Ok(Term::condition(move |row| {
         let mut result = Some(!WINNER);
         for condition in &conditions {
             match condition(row) {
@@ -35,37 +36,38 @@ fn decided_by<const WINNER: bool>(conditions: impl IntoIterator<Item = Checked<G
 pub(super) fn xor(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     let (a, b) = (a.to_truth()?, b.to_truth()?);
-    Ok(Term::integer(move |row| Some(a(row)? != b(row)?)))
+    Ok(Term::condition(move |row| Some(a(row)? != b(row)?)))
 }
 
 pub(super) fn not(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let truth = term.to_truth()?;
-    Ok(Term::integer(move |row| Some(!truth(row)?)))
+    Ok(Term::condition(move |row| Some(!truth(row)?)))
 }
 
 pub(super) fn is<const WANTED: bool>(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let truth = term.to_truth()?;
-    Ok(Term::integer(move |row| Some(truth(row) == Some(WANTED))))
+    Ok(Term::condition(move |row| Some(truth(row) == Some(WANTED))))
 }
 
 pub(super) fn is_null(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let get = Arc::clone(&term.get);
-    Ok(Term::integer(move |row| Some(get(row).is_none())))
+    Ok(Term::condition(move |row| Some(get(row).is_none())))
 }
 
 pub(super) fn comparison(terms: &[Term], holds: fn(Ordering) -> bool) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let holds = compare(a, b, holds)?;
-    Ok(Term::integer(move |row| holds(row)))
+    let holds = compare(&converted(a, b), &converted(b, a), holds)?;
+    Ok(Term::condition(move |row| holds(row)))
 }
 
 pub(super) fn null_safe_equal(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let (is_equal, a, b) = (compare(a, b, Ordering::is_eq)?, Arc::clone(&a.get), Arc::clone(&b.get));
-    Ok(Term::integer(move |row| Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))))
+    let is_equal = compare(&converted(a, b), &converted(b, a), Ordering::is_eq)?;
+    let (a, b) = (Arc::clone(&a.get), Arc::clone(&b.get));
+    Ok(Term::condition(move |row| Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))))
 }
 
 pub(super) fn is_in(terms: &[Term]) -> Checked<Term> {
@@ -75,7 +77,15 @@ pub(super) fn is_in(terms: &[Term]) -> Checked<Term> {
 }
 
 pub(super) fn between(terms: &[Term]) -> Checked<Term> {
-    let terms = comparable(terms)?;
+    // Servers have no BETWEEN for JSON values. They convert the operands, and TiDB makes numbers of them.
+    let terms = if terms.iter().any(|term| term.of_type == Type::Json) {
+        if terms.iter().any(|term| term.of_type.is_string()) || terms.iter().all(|term| term.of_type == Type::Json) {
+            return Err("BETWEEN takes a JSON value only beside numbers; `->>` gives it as text");
+        }
+        terms.iter().map(as_double).collect::<Checked<Vec<_>>>()?
+    } else {
+        comparable(terms)?
+    };
     let [term, low, high] = terms.as_slice() else { return Err(ARGUMENTS) };
     decided_by::<false>([compare(term, low, Ordering::is_ge), compare(term, high, Ordering::is_le)])
 }
@@ -84,6 +94,9 @@ pub(super) fn between(terms: &[Term]) -> Checked<Term> {
 fn comparable(terms: &[Term]) -> Checked<Vec<Term>> {
     match terms {
         [first, rest @ ..] if first.of_type.is_string() && rest.iter().any(|term| term.of_type.is_string()) => {
+            if rest.iter().any(|term| !term.of_type.is_string() && term.of_type != Type::Null) {
+                return Err("beside a string, the values must all be strings, all numbers, or all dates");
+            }
             unify(terms)
         }
         _ => Ok(terms.to_vec()),
@@ -105,18 +118,31 @@ pub(super) fn coalesce(terms: &[Term]) -> Checked<Term> {
 
 /// Converts the terms to one type.
 fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
-    let all = |is: fn(Type) -> bool| terms.iter().all(|term| term.of_type == Type::Null || is(term.of_type));
+    let types = || terms.iter().map(|term| term.of_type).filter(|of_type| *of_type != Type::Null);
+    let all = |is: fn(Type) -> bool| types().all(is);
+    let first = types().next().unwrap_or(Type::Integer);
     let of_type = match () {
-        () if all(|it| it == Type::Integer) => Type::Integer,
+        () if types().all(|of_type| of_type == first) && (first.is_date() || first == Type::Json) => first,
+        () if all(|of_type| matches!(of_type, Type::Integer | Type::Boolean)) => Type::Integer,
         () if all(Type::is_exact) => Type::Decimal,
-        () if all(|it| it.is_exact() || it == Type::Double) => Type::Double,
-        () if all(Type::is_string) => Type::String(common_collation(terms)?),
-        () if all(|it| it == Type::DateTime) => Type::DateTime,
-        () => return Err("the values must all be numbers, all strings, or all date columns"),
+        () if all(|of_type| of_type.is_exact() || of_type == Type::Double) => Type::Double,
+        () if all(Type::is_date) => Type::DateTime(Precision::Unknown),
+        () if types().any(Type::is_string) && all(|of_type| of_type != Type::Json) => {
+            Type::String(common_collation(terms)?)
+        }
+        () => return Err("the values must all be numbers, all dates or all JSON, or one of them must be a string"),
     };
     let convert = |term: &Term| match of_type {
-        Type::Double => term.to_double().map(|get| Term::new(of_type, move |row| get(row).map(SqlValue::Double))),
+        Type::Double => as_double(term),
+        Type::String(collation) if !matches!(term.of_type, Type::String(_)) => {
+            term.to_text().map(|text| Term::string(collation, move |row| text(row)))
+        }
         _ => Ok(Term { of_type, ..term.clone() }),
     };
     terms.iter().map(convert).collect()
+}
+
+fn as_double(term: &Term) -> Checked<Term> {
+    let number = term.to_double()?;
+    Ok(Term::new(Type::Double, move |row| number(row).map(SqlValue::Double)))
 }

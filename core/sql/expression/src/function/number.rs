@@ -21,6 +21,10 @@ pub(super) fn arithmetic(
 
 pub(super) fn unary(terms: &[Term], exact: fn(&Decimal) -> Decimal, inexact: fn(f64) -> f64) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
+    // `-1` must remain a constant.
+    if let Some(SqlValue::Exact(number)) = &term.constant {
+        return Ok(Term::constant(exact_type(terms), SqlValue::Exact(exact(number))));
+    }
     if let Ok(number) = term.to_exact() {
         return Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(exact(&number(row)?)))));
     }

@@ -39,7 +39,7 @@ pub(super) fn like(terms: &[Term]) -> Checked<Term> {
     };
     let collation = text.collation().with(pattern.collation())?.known()?;
     let (text, pattern) = (text.to_text()?, pattern.to_text()?);
-    Ok(Term::integer(move |row| {
+    Ok(Term::condition(move |row| {
         let (text, pattern) = (text(row)?, pattern(row)?);
         let pieces = pieces(&collation.characters(&pattern), escape);
         Some(is_like(&collation.characters(&text), &pieces, |a, b| collation.is_same_character(a, b, row.fold)))
@@ -92,7 +92,7 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
     let regex =
         translate(pattern).and_then(|pattern| RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok());
     let (regex, text) = (regex.ok_or("the regular expression is not valid or not supported")?, text.to_text()?);
-    Ok(Term::integer(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
+    Ok(Term::condition(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
 }
 
 /// MySQL's pattern for the regex library. `None` for what the library would understand in another way.

@@ -18,6 +18,9 @@ pub(super) fn binary(terms: &[Term]) -> Checked<Term> {
 }
 
 pub(super) fn concat(terms: &[Term]) -> Checked<Term> {
+    if terms.is_empty() {
+        return Err(ARGUMENTS);
+    }
     let texts = terms.iter().map(Term::to_text).collect::<Checked<Vec<_>>>()?;
     Ok(Term::string(common_collation(terms)?, move |row| {
         Some(texts.iter().map(|text| text(row)).collect::<Option<Vec<_>>>()?.concat())

@@ -301,12 +301,13 @@ impl RowsHandler<'_> {
     /// Applies the expression filter and the covered ranges to a row, and adds its cascades. `None`: nothing is left.
     fn select<'r>(
         &mut self,
-        RowsEvent { rows, routed, .. }: RowsEvent<'_>,
+        RowsEvent { rows, routed, src_ts, .. }: RowsEvent<'_>,
         plan: &RowsPlan,
         before: &'r [Value<'r>],
         after: &'r [Value<'r>],
     ) -> Result<Option<SelectedRow<'r>>, RunError> {
-        let is_dropped = plan.filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after]));
+        let is_dropped =
+            plan.filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after], src_ts));
         if is_dropped
             .map_err(|source| self.cursor.error(&Error::Expression { table: routed.source.clone(), source }))?
         {
@@ -393,7 +394,7 @@ impl RowsHandler<'_> {
         }
         let unknown = || Error::NoTableDef { table: table.clone(), why: "its expression filter needs one".to_owned() };
         let (table_def, zone) =
-            (self.schemas.table_defs.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
+            (self.schemas.table_defs.table(table).ok_or_else(unknown)?, &config.expression_filters.zone);
         let filter = RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
         let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
