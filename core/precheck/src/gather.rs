@@ -14,7 +14,10 @@ use dm_ddl::{
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain, privilege::Grants};
 use dm_mysql::{Connector, Error, Purpose, SelectedSchemas, ServerFacts, capabilities, facts, grants, schema, xa};
-use dm_rules::block_allow::DEFAULT_META_SCHEMA;
+use dm_rules::{
+    block_allow::DEFAULT_META_SCHEMA,
+    online_ddl::{OnlineDdl, TableKind},
+};
 use dm_store::{ddl_jobs, fence::FenceTarget};
 use dm_translate::Capabilities;
 use tokio::time::timeout;
@@ -59,6 +62,8 @@ pub struct GatheredSource {
     pub grants: Grants,
     /// The tables that the task includes, and where they go. A route that is not valid is an error text.
     pub tables: Vec<SourceTable>,
+    /// The ghost tables of online schema changes of those tables. The task need not include them.
+    pub ghosts: Vec<TableName>,
     /// False if `tables` come from a dump that was not read completely.
     pub has_all_tables: bool,
     /// The binlog files, oldest first. They are read only when the task starts at a certain one.
@@ -113,8 +118,18 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
     let facts = ServerFacts::offline(subtask.flavor);
     let capabilities = capabilities::of_offline_source(&facts);
     let grants = Grants::none(facts.platform());
-    let (tables, binlogs, schemas) = Default::default();
-    Ok(GatheredSource { facts, grants, tables, has_all_tables: false, binlogs, schemas, capabilities, prepared: None })
+    let (tables, ghosts, binlogs, schemas) = Default::default();
+    Ok(GatheredSource {
+        facts,
+        grants,
+        tables,
+        ghosts,
+        has_all_tables: false,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared: None,
+    })
 }
 
 /// The second half of [`look`].
@@ -154,13 +169,15 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let facts = facts(&mut conn).await?;
     let grants = grants::read(&mut conn, &facts).await?;
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
-    let (mut tables, mut schemas) = (Vec::new(), Vec::new());
+    let (mut tables, mut ghosts, mut schemas) = (Vec::new(), Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let all_schemas = schema::schemas(&mut conn).await?;
         let selected =
             SelectedSchemas::from_iter(all_schemas.iter().filter(|name| rules.block_allow.selects_schema(name)));
         let mut entries = selected.table_names(&mut conn).await?;
+        let names: Vec<&TableName> = entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
+        ghosts = ghost_tables(subtask, &names, |name| rules.block_allow.allows_table(name));
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {
             name.schema != DEFAULT_META_SCHEMA
@@ -214,7 +231,29 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource { facts, grants, tables, has_all_tables: true, binlogs, schemas, capabilities, prepared })
+    Ok(GatheredSource { facts, grants, tables, ghosts, has_all_tables: true, binlogs, schemas, capabilities, prepared })
+}
+
+/// Those of `names` that are ghosts of an included table among them.
+fn ghost_tables(
+    subtask: &SubtaskConfig,
+    names: &[&TableName],
+    is_included: impl Fn(&TableName) -> bool,
+) -> Vec<TableName> {
+    let patterns = &subtask.online_ddl;
+    // The patterns were checked when the task file was read.
+    let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules);
+    let Some(tools) = tools.ok().filter(|_| patterns.enabled) else { return Vec::new() };
+    let has_real_table = |ghost: &TableName| {
+        let mut neighbours = names.iter().copied().filter(|name| name.schema == ghost.schema);
+        neighbours.any(|name| tools.is_ghost_of(&ghost.table, &name.table) && is_included(name))
+    };
+    names
+        .iter()
+        .copied()
+        .filter(|name| tools.kind(&name.table) == TableKind::Ghost && has_real_table(name))
+        .cloned()
+        .collect()
 }
 
 async fn look_at_target(

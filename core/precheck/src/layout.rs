@@ -8,7 +8,6 @@ use dm_config::{SubtaskConfig, TaskConfig};
 use dm_ddl::table::{Column, DataType, Table, print};
 use dm_model::TableName;
 use dm_original_checkpoint::plan::keys_separate;
-use regex::RegexSet;
 
 use crate::{
     collisions::{advice, shared_keys},
@@ -64,15 +63,8 @@ pub fn of_task(
     );
     let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
     add("auto_increment_ID", COUNTERS, "check whether keys of shards can collide", findings);
-    let keyless = tables().filter(|it| it.table_def.primary_key().is_none());
-    let findings = naming("tables without a primary key", keyless).into_iter().collect();
-    add("primary_key", "primary key existence check", "check whether every table has a primary key", findings);
-    if let (true, Ok(ghosts)) =
-        (task.mode.has_sync() && task.online_ddl.enabled, RegexSet::new(&task.online_ddl.shadow_table_rules))
-    {
-        let text =
-            "an online schema change is in progress; let it finish before a new task starts, or drop its ghost table";
-        let findings = naming(text, tables().filter(|it| ghosts.is_match(&it.table.name.table))).into_iter().collect();
+    if task.mode.has_sync() && task.online_ddl.enabled {
+        let findings = ghosts(subtasks, seen).into_iter().collect();
         add("online_ddl", "online ddl checker", "check whether ghost tables exist", findings);
     }
     checks
@@ -218,8 +210,14 @@ fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     })
 }
 
-/// One warning for all these tables, if there are any.
-fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a RoutedTableDef<'a>>) -> Option<Finding> {
-    let names: Vec<&str> = tables.map(|it| it.name.as_str()).collect();
-    (!names.is_empty()).then(|| Finding::warn(format!("{text}: {}", names.join(", "))))
+/// One warning for the ghost tables of all sources.
+fn ghosts(subtasks: &[SubtaskConfig], seen: &[Both]) -> Option<Finding> {
+    const TEXT: &str =
+        "an online schema change is in progress; let it finish before a new task starts, or drop its ghost table";
+    let mut names = Vec::new();
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let ghosts = both.source.iter().flat_map(|source| &source.ghosts);
+        names.extend(ghosts.map(|ghost| format!("{ghost} of {}", subtask.id.source)));
+    }
+    (!names.is_empty()).then(|| Finding::warn(format!("{TEXT}: {}", names.join(", "))))
 }

@@ -87,8 +87,9 @@ pub fn of_source(
             ),
         );
     }
-    // Only the worker knows which files the relay log has.
-    if let Some(meta) = subtask.meta.as_ref().filter(|_| !subtask.enable_relay) {
+    // Only the worker knows which files the relay log has. A start by GTID needs no file name.
+    let starts_in_file = |meta: &&Meta| !subtask.enable_gtid || meta.binlog_gtid.is_empty();
+    if let Some(meta) = subtask.meta.as_ref().filter(|_| !subtask.enable_relay).filter(starts_in_file) {
         add(
             "meta_position",
             check(

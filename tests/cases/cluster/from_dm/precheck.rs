@@ -14,6 +14,7 @@ async fn precheck_items() -> Result<()> {
             "CREATE TABLE pre.s1 (id INT AUTO_INCREMENT PRIMARY KEY, v INT)",
             "CREATE TABLE pre.s2 (id INT AUTO_INCREMENT PRIMARY KEY, v TEXT)",
             "CREATE TABLE pre.u (k INT NOT NULL UNIQUE)",
+            "CREATE TABLE pre.z (v INT)",
             "CREATE TABLE pre._s1_gho LIKE pre.s1",
         ])
         .await?;
@@ -30,12 +31,16 @@ async fn precheck_items() -> Result<()> {
         let filter = format!("expression-filter: {{e: {{schema: pre, table: s2, insert-value-expr: {text}}}}}\n");
         with("expression-filters: [e]") + &filter
     };
+    let only = |table: &str| {
+        plain.replace("do-dbs:", &format!("do-tables: [{{db-name: pre, tbl-name: {table}}}]\n    do-dbs:"))
+    };
     let mut failures = Vec::new();
     for (item, task, text, passes) in [
         ("schema_of_shard_tables", merged(""), "column `v` is text instead of int in `pre`.`s2`", true),
         ("auto_increment_ID", merged(""), "by AUTO_INCREMENT", true),
-        ("primary_key", plain.clone(), "without a primary key: `pre`.`u`", true),
+        ("table_schema", plain.clone(), "`pre`.`z`: no primary key", true),
         ("online_ddl", plain.clone(), "ghost table: `pre`.`_s1_gho`", true),
+        ("online_ddl", only("s1"), "ghost table: `pre`.`_s1_gho`", true),
         ("conn_number", plain.replace("threads: 2", "threads: 900"), "up to 902 connections", false),
         ("conn_number", plain.replace("worker-count: 2", "worker-count: 900"), "loader_conn_number_checker", true),
         ("table_schema", extracting("shard"), "must exist with this column", false),
@@ -52,6 +57,9 @@ async fn precheck_items() -> Result<()> {
         failures.extend(finds(bench, item, &task, text, passes).await.err().map(|error| format!("{error:#}")));
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
+    let answer = bench.dmctl().ok(&["check-task", &bench.file("pre.yaml", &only("z"))?]).await?.to_string();
+    ensure!(answer.matches("`pre`.`z`").count() == 1 && !answer.contains("ghost table"), "{answer}");
     Ok(())
 }
 
