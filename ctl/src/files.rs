@@ -20,11 +20,19 @@ pub(crate) fn read_config(path: &str) -> Result<String> {
 /// The text of a task file, as [`read_config`] gives it.
 ///
 /// # Errors
-/// Also when it is no YAML, or has a key that is unknown or given twice: DM's dmctl asks no master about such a file.
+/// Also when it is no YAML, or has a key that is unknown or given twice: DM's dmctl asks no master about such a file. The same
+/// holds if `is-sharding` contradicts `shard-mode`.
 pub(crate) fn read_task(path: &str) -> Result<String> {
     let text = read_config(path)?;
     refuse_bad_yaml(TaskConfig::parse(&text).err())?;
+    refuse_conflicting_shard_keys(&text)?;
     Ok(text)
+}
+
+/// # Errors
+/// The task file's `is-sharding` contradicts its `shard-mode`.
+pub(crate) fn refuse_conflicting_shard_keys(text: &str) -> Result<()> {
+    TaskConfig::check_shard_keys(text).map_err(|error| refusal(&error))
 }
 
 /// The text of a source file; see [`read_task`].
@@ -122,6 +130,17 @@ mod tests {
             assert!(error.is_none_or(|error| error.starts_with("[code=20003:")), "{text}");
         }
         assert!(read_source("/nowhere.yaml").unwrap_err().to_string().starts_with("error in get file content"));
+    }
+
+    #[test]
+    fn the_two_keys_for_sharding_must_agree() {
+        for (is_sharding, mode, is_refused) in
+            [(false, "optimistic", true), (true, "", true), (true, "optimistic", false), (false, "", false)]
+        {
+            let text = format!("is-sharding: {is_sharding}\nshard-mode: '{mode}'\n");
+            assert_eq!(refuse_conflicting_shard_keys(&text).is_err(), is_refused, "{text}");
+        }
+        refuse_conflicting_shard_keys("is-sharding: true\n").unwrap();
     }
 
     #[test]

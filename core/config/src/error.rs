@@ -124,6 +124,8 @@ errors! {
         "Please remove the repeated names from `mysql-instances`.";
     20033 Config Medium ShardMode { mode: String } "`shard-mode` `{mode}` is not `pessimistic` or `optimistic`",
         "Please check `shard-mode` in the task file.";
+    20033 Config Medium ShardKeys {} "`is-sharding` and `shard-mode` are conflicting",
+        "Please remove `is-sharding` from the task file, and use `shard-mode` only.";
     20038 Config High Unused { names: String } "no instance uses these sections: {names}",
         "Please remove the sections, or name them in `mysql-instances`.";
     20039 Config High ExpressionKinds { name: String, keys: String } "the expression filter `{name}` has more than one kind of expression: {keys}",

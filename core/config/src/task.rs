@@ -136,6 +136,19 @@ impl TaskConfig {
         Self::check(yaml::parse(text)?)
     }
 
+    /// Refuses a task file whose `is-sharding` contradicts its `shard-mode`. As in the original DM only dmctl asks this, and
+    /// [`parse`](Self::parse) accepts such a file, because the masters may have stored one.
+    ///
+    /// # Errors
+    /// 20033. Other mistakes in the file are not reported.
+    pub fn check_shard_keys(text: &str) -> Result<(), Error> {
+        let Ok(raw) = yaml::parse::<raw::Task>(text) else { return Ok(()) };
+        match (raw.is_sharding, raw.shard_mode) {
+            (Some(is_sharding), Some(mode)) if is_sharding == mode.is_empty() => Err(Error::ShardKeys {}),
+            _ => Ok(()),
+        }
+    }
+
     /// Refuses a start without `--start-time` when an instance's `meta` is empty.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ pub struct Task {
     /// How DDL on merged shards is coordinated: `optimistic` or `pessimistic`. If unset, such DDL pauses the subtask.
     /// Default: none.
     pub shard_mode: Option<String>,
-    /// The older spelling of `shard-mode: pessimistic`. Default: `false`.
+    /// The older spelling of `shard-mode: pessimistic`. It must not contradict that key. Default: `false`.
     pub is_sharding: Option<bool>,
     /// In optimistic mode, a DDL that has to wait also needs `shard-ddl-lock unlock`. Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,

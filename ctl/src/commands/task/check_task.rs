@@ -26,6 +26,7 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
         accept_replay: args.accept_replay,
         discard_load: args.discard_load,
     };
+    files::refuse_conflicting_shard_keys(&request.task)?;
     let file = args.config_file.as_str();
     let response = ask_idempotent(globals, request, async |master, request| {
         with_progress(master.clone(), file, master.check_task(request)).await

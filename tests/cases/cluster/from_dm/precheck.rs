@@ -60,6 +60,12 @@ async fn precheck_items() -> Result<()> {
 
     let answer = bench.dmctl().ok(&["check-task", &bench.file("pre.yaml", &only("z"))?]).await?.to_string();
     ensure!(answer.matches("`pre`.`z`").count() == 1 && !answer.contains("ghost table"), "{answer}");
+
+    let conflicting = bench.file("pre.yaml", &format!("{plain}is-sharding: false\nshard-mode: optimistic\n"))?;
+    for command in ["check-task", "start-task"] {
+        let refused = bench.dmctl().run(&[command, &conflicting]).await?;
+        ensure!(refused.code == Some(1) && refused.stderr.contains("code=20033"), "{refused:?}");
+    }
     Ok(())
 }
 
