@@ -77,6 +77,8 @@ pub async fn run(
     let tries_tables = !is_ignored("table_schema");
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
+    // The last step is the probes. It ends with the precheck, which therefore always has a step left.
+    steps.expect_more(1);
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
         let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {

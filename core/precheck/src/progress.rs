@@ -12,7 +12,7 @@ use std::{
 #[derive(Debug, Default)]
 pub struct Prechecks(Mutex<BTreeMap<String, Weak<Steps>>>);
 
-/// A step reads one table of a source or of the target, or tries to create it.
+/// A step reads one table of a source or of the target, or tries to create it. The remaining checks are one more step.
 #[derive(Debug, Default)]
 pub struct Steps {
     n_finished: AtomicU64,

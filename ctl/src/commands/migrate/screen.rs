@@ -44,6 +44,11 @@ impl Screen {
         self.live.set_message(labelled(label, "..."));
     }
 
+    /// Shows how far a long step has come, on a terminal only.
+    pub(super) fn steps(&self, label: &str, n_finished: u64, n_known: u64) {
+        self.live.set_message(labelled(label, &format!("step {n_finished} of {n_known}")));
+    }
+
     /// Erases the status, before a prompt.
     pub(super) fn clear(&self) {
         self.live.set_message("");

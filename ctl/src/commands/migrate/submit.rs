@@ -13,9 +13,9 @@ use dm_migration::{
 use dm_proto::{
     error_text,
     pb::{
-        CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse, OperateCutoverRequest, OperateSourceRequest,
-        OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse,
-        TaskOp, UpdateTaskRequest, master_client::MasterClient,
+        CheckProgressResponse, CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse,
+        OperateCutoverRequest, OperateSourceRequest, OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse,
+        SourceOp, StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest, master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -23,7 +23,7 @@ use dm_runtime::token::TokenChannel;
 use super::screen::{Screen, printable};
 use crate::{
     args::migrate::MigrateLimits,
-    commands::{cutover, rpc},
+    commands::{cutover, rpc, task::check_task::follow_precheck},
     files::inline_tls,
     view,
 };
@@ -96,7 +96,10 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
         ..StartTaskRequest::default()
     };
     operate_sources(master, SourceOp::StartSource, sources.clone()).await?;
-    let response = start_task(master, request).await?;
+    let show =
+        |progress: CheckProgressResponse| screen.steps("Checking", progress.finished_steps, progress.known_steps);
+    let response =
+        Box::pin(follow_precheck(master.clone(), &migration.name, start_task(master, request), show)).await?;
     if !response.check_result.is_empty() {
         screen.print("Checks", &view::precheck::findings(&response.check_result));
     }

@@ -1,9 +1,13 @@
 //! `check-task`, and the progress of a precheck.
 
-use std::{io::IsTerminal, pin::pin, time::Duration};
+use std::{
+    io::IsTerminal,
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
-use dm_proto::pb::{CheckProgressRequest, CheckTaskRequest, master_client::MasterClient};
+use dm_proto::pb::{CheckProgressRequest, CheckProgressResponse, CheckTaskRequest, master_client::MasterClient};
 use dm_runtime::token::TokenChannel;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -11,11 +15,14 @@ use crate::{
     app::Globals,
     args::CheckTask,
     commands::{CommandOutput, ask_idempotent},
-    files, view,
+    files, out, view,
 };
 
 /// How often the progress is asked for.
 const PERIOD: Duration = Duration::from_millis(500);
+/// Without a terminal, a precheck that takes this long prints a line, and then one in each `LINE_PERIOD`.
+const FIRST_LINE: Duration = Duration::from_secs(2);
+const LINE_PERIOD: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOutput> {
     let request = CheckTaskRequest {
@@ -38,32 +45,50 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
     Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(globals, &response.msg))
 }
 
-/// Waits for a request that runs the precheck. On a terminal, a bar shows how far it has come.
+/// Waits for a request that runs the precheck, and shows on standard error how far it has come: on a terminal as a bar, and
+/// otherwise in lines.
 pub(crate) async fn with_progress<T>(
-    mut master: MasterClient<TokenChannel>,
+    master: MasterClient<TokenChannel>,
     file: &str,
     request: impl Future<Output = T>,
 ) -> T {
-    let task = std::io::stderr().is_terminal().then(|| files::task_name(file));
-    let Some(Ok(task)) = task else { return request.await };
+    let Ok(task) = files::task_name(file) else { return request.await };
     let style = ProgressStyle::with_template("checking tables {wide_bar} step {pos} of {len}");
     let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let (is_terminal, mut next_line) = (std::io::stderr().is_terminal(), Instant::now() + FIRST_LINE);
+    let show = |CheckProgressResponse { finished_steps, known_steps }| {
+        if is_terminal {
+            bar.set_length(known_steps);
+            bar.set_position(finished_steps);
+        } else if Instant::now() >= next_line {
+            out::complain(&format!("precheck: step {finished_steps} of {known_steps}\n"));
+            next_line = Instant::now() + LINE_PERIOD;
+        }
+    };
+    let answer = follow_precheck(master, &task, request, show).await;
+    bar.finish_and_clear();
+    answer
+}
+
+/// Waits for the request, and calls `show` regularly while the precheck of `task` runs.
+pub(crate) async fn follow_precheck<T>(
+    mut master: MasterClient<TokenChannel>,
+    task: &str,
+    request: impl Future<Output = T>,
+    mut show: impl FnMut(CheckProgressResponse),
+) -> T {
     let mut request = pin!(request);
     loop {
         let ask = async {
             tokio::time::sleep(PERIOD).await;
-            master.check_progress(CheckProgressRequest { task: task.clone() }).await.map(tonic::Response::into_inner)
+            master.check_progress(CheckProgressRequest { task: task.to_owned() }).await.map(tonic::Response::into_inner)
         };
         tokio::select! {
             biased;
-            answer = &mut request => {
-                bar.finish_and_clear();
-                return answer;
-            }
+            answer = &mut request => return answer,
             // the request itself reports a master that does not answer
-            progress = ask => if let Some(progress) = progress.ok().filter(|it| it.known_steps > 0) {
-                bar.set_length(progress.known_steps);
-                bar.set_position(progress.finished_steps);
+            progress = ask => if let Some(progress) = progress.ok().filter(|progress| progress.known_steps > 0) {
+                show(progress);
             }
         }
     }

@@ -1,9 +1,16 @@
 //! Texts, codes and fields that scripts for DM look for. The cases in `commands.rs` and `refusals.rs` have the others.
 
-use anyhow::{Result, ensure};
+use std::process::Stdio;
+
+use anyhow::{Context, Result, ensure};
 use dm_proto::pb::{CheckProgressRequest, master_client::MasterClient};
-use dm_tests::{http, pair::end_of_log, wait};
+use dm_tests::{http, pair::end_of_log, process::binary, wait};
 use mysql_async::prelude::Queryable;
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
+    time::timeout,
+};
 
 use crate::fixture::{SOON, says};
 
@@ -119,12 +126,19 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
     };
     let mut lock = bench.target.root().await?;
     lock.query_drop("FLUSH TABLES WITH READ LOCK").await?;
-    let watch = async {
-        wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 1)).then_some(())) }).await?;
-        anyhow::Ok(lock.query_drop("UNLOCK TABLES").await?)
-    };
-    let check = ["check-task", file.as_str()];
-    tokio::try_join!(dmctl.ok(&check), watch)?;
+    let mut check = Command::new(binary("dmctl")?)
+        .args(["--master-addr", &bench.cluster.master_addr("master1")?, "check-task", &file])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 2)).then_some(())) }).await?;
+    let mut progress = BufReader::new(check.stderr.take().context("a pipe")?).lines();
+    let line = timeout(SOON, progress.next_line()).await??.unwrap_or_default();
+    ensure!(line.starts_with("precheck: step "), "{line}");
+    lock.query_drop("UNLOCK TABLES").await?;
+    let answer = String::from_utf8(timeout(SOON, check.wait_with_output()).await??.stdout)?;
+    ensure!(answer.starts_with('{') && answer.contains("\"result\": true") && !answer.contains(&line), "{answer}");
     ensure!(steps().await? == (0, 0));
 
     bench.at_target(&["CREATE DATABASE slow", "CREATE TABLE slow.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
