@@ -131,6 +131,16 @@ soak-validation: setup
 	DM_SOAK=$(TIME) DM_SEED=$(SEED) cargo test --locked --workspace --test validation random:: -- \
 		--nocapture --test-threads 3 $(if $(TIDB_SERVER),--include-ignored)
 
+# One throttled copy under writes and DDL, for TIME seconds (two hours by default) and with little CPU time. It must end with equal
+# rows, and the worker's memory must stay flat. PROGRAMS names a folder with optimised programs. docs/development/proofs.md.
+.PHONY: soak-copy
+COPY_TIME = $(if $(filter file,$(origin TIME)),7200,$(TIME))
+## Test: Copy slowly under writes for TIME seconds (7200), and watch the memory
+soak-copy: setup
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test rounds
+	DM_SOAK=$(COPY_TIME) DM_SEED=$(SEED) $(if $(PROGRAMS),DM_PROGRAMS=$(abspath $(PROGRAMS))) \
+		cargo test --locked --workspace --test rounds long_copy:: -- --ignored --nocapture
+
 # The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
 # PAIR='mysql-8.0 to tidb' chooses the servers. docs/development/proofs.md.
 .PHONY: application

@@ -4,12 +4,20 @@
 
 #[path = "rounds/ddl.rs"]
 mod ddl;
+#[path = "rounds/long_copy.rs"]
+mod long_copy;
 #[path = "rounds/one_view.rs"]
 mod one_view;
+#[path = "rounds/random.rs"]
+mod random;
+#[path = "rounds/schema.rs"]
+mod schema;
+#[path = "rounds/shape.rs"]
+mod shape;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Pair, Server, ServerKind, Version,
     subtask::{LIMIT, Run},
@@ -72,12 +80,16 @@ async fn until(pair: &Pair, run: &Run, sql: &str) -> Result<()> {
 
 /// Waits until a chunk was copied from a view that has everything which the source has committed so far.
 async fn next_round(pair: &Pair, run: &Run) -> Result<()> {
+    until(pair, run, &next_round_query(pair).await?).await
+}
+
+/// The query that counts those chunks in the target.
+async fn next_round_query(pair: &Pair) -> Result<String> {
     let end = pair.source_end().await?.position;
-    let sql = format!(
+    Ok(format!(
         "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE (snap_file, snap_off) >= ('{}', {})",
         end.file, end.offset
-    );
-    until(pair, run, &sql).await
+    ))
 }
 
 /// Runs random `statements` until `is_done`. Each `?` becomes a random key, and `@` the same one throughout.
@@ -89,17 +101,37 @@ async fn write(mut session: mysql_async::Conn, statements: &[&str], is_done: &At
         let mut key = || random.random_range(1..N_ROWS + N_ROWS / 3).to_string();
         let sql =
             String::from_iter(statement.replace('@', &key()).split_inclusive('?').map(|it| it.replace('?', &key())));
-        for part in sql.split("; ") {
-            match session.query_drop(part).await {
-                // A duplicate key, or a missing parent.
-                Err(mysql_async::Error::Server(error)) if matches!(error.code, 1062 | 1452 | 1761 | 1762) => {}
-                outcome => outcome?,
-            }
-        }
-        // The pace leaves rows to copy and CPU time for the copy.
-        session.query_drop("DO SLEEP(0.005)").await?;
+        execute_write(&mut session, &sql).await?;
     }
     Ok(())
+}
+
+/// Runs statements that are separated by `; `, and that a key of the source may refuse.
+async fn execute_write(session: &mut mysql_async::Conn, sql: &str) -> Result<()> {
+    for part in sql.split("; ") {
+        match session.query_drop(part).await {
+            // A duplicate key, a parent that has children, or a missing parent.
+            Err(mysql_async::Error::Server(error)) if matches!(error.code, 1062 | 1451 | 1452 | 1761 | 1762) => {}
+            outcome => outcome.with_context(|| part.to_owned())?,
+        }
+    }
+    // The pace leaves rows to copy and CPU time for the copy.
+    Ok(session.query_drop("DO SLEEP(0.005)").await?)
+}
+
+/// Runs statements that the source must accept.
+async fn execute_ddl(session: &mut mysql_async::Conn, statements: &[String]) -> Result<()> {
+    for sql in statements {
+        session.query_drop(sql).await.with_context(|| sql.clone())?;
+    }
+    Ok(())
+}
+
+fn number_from_env(name: &str) -> Result<Option<u64>> {
+    std::env::var(name)
+        .ok()
+        .map(|text| text.parse::<u64>().with_context(|| format!("read the number in {name}")))
+        .transpose()
 }
 
 /// Copies under these writes. Kills the worker after every few rounds, and purges the binlogs that it has passed.
@@ -127,53 +159,6 @@ async fn copy_under_writes(pair: &mut Pair, more: &str, statements: &[&str]) -> 
     let view = run.view();
     ensure!(view.duplicate_rows.is_empty() && view.counts.n_rows_diverged == 0, "{view:?}");
     Ok(run)
-}
-
-async fn keys_and_cascades(source: ServerKind, target: impl Into<Version>, gtid: bool) -> Result<()> {
-    const CASCADE: &str = "ON DELETE CASCADE ON UPDATE CASCADE";
-    let child = |parent| format!("id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES {parent} (id) {CASCADE}");
-    let tables = [
-        (
-            "a_text",
-            "id VARCHAR(40) PRIMARY KEY, u INT UNIQUE, v INT, KEY (v)",
-            "CONCAT(ELT(1 + n % 3, 'ä', 'B', 'a'), MD5(n)), n, 0",
-        ),
-        ("z_root", "id INT PRIMARY KEY, u INT UNIQUE", "n, n"),
-        ("m_child", &child("z_root"), "n, n"),
-        ("b_grandchild", &child("m_child"), "n, n"),
-        ("n_keyless", "id INT, v INT, KEY (id)", "n, 0"),
-        ("o_tree", &child("o_tree"), "n, IF(n > 2000, n - 2000, NULL)"),
-    ];
-    let mut pair = servers(source, target, gtid, &tables).await?;
-    let statements = [
-        "UPDATE a_text SET id = CONCAT(ELT(1 + ? % 3, 'Ä', 'b', 'A'), MD5(-?)) WHERE u = ?",
-        "DELETE FROM a_text WHERE u = @; UPDATE a_text SET u = @ WHERE u = ?; INSERT INTO a_text VALUES (MD5(?), ?, 0)",
-        "XA START 'x'; UPDATE a_text SET v = v + 1 WHERE u BETWEEN @ AND @ + 9; XA END 'x'; XA PREPARE 'x'; DO SLEEP(0.01); XA COMMIT 'x'",
-        "UPDATE z_root SET id = ? WHERE id = ?",
-        "DELETE FROM z_root WHERE id = @; INSERT INTO z_root VALUES (@, ?); INSERT INTO m_child VALUES (@, @)",
-        "UPDATE m_child SET id = ?, p = ? WHERE id = ?",
-        "REPLACE INTO b_grandchild VALUES (?, ?)",
-        "UPDATE n_keyless SET v = v + 1 WHERE id = ?; INSERT INTO n_keyless VALUES (?, 0)",
-        "DELETE FROM o_tree WHERE id = ?",
-    ];
-    let _run = Box::pin(copy_under_writes(&mut pair, "", &statements)).await?;
-    pair.same(&["app"]).await
-}
-
-#[tokio::test]
-async fn moving_keys_cascades_and_xa_in_mariadb() -> Result<()> {
-    Box::pin(keys_and_cascades(ServerKind::MariaDb, ServerKind::MariaDb, false)).await
-}
-
-#[tokio::test]
-async fn moving_keys_cascades_and_xa_in_mysql() -> Result<()> {
-    Box::pin(keys_and_cascades(ServerKind::MySql, ServerKind::MySql, true)).await
-}
-
-#[tokio::test]
-#[ignore = "needs TiDB"]
-async fn moving_keys_cascades_and_xa_into_tidb() -> Result<()> {
-    Box::pin(keys_and_cascades(ServerKind::MySql, Version::TIDB, false)).await
 }
 
 async fn unusual_keys(kind: ServerKind) -> Result<()> {
