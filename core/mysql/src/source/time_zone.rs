@@ -6,6 +6,9 @@
 //!
 //! The target needs such a name to execute a DDL in the same time zone as the source did.
 
+use std::time::Duration;
+
+use dm_runtime::shared::Answers;
 use jiff::{
     Timestamp,
     civil::{DateTime, date},
@@ -13,8 +16,9 @@ use jiff::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result};
+use crate::{Error, Result, ServerIdentity, facts, query::typed};
 
+const DOING: &str = "ask the source for its time zone";
 const WEEK: i64 = 7 * 24 * 3600;
 /// The length of the query for one offset; the answer is shorter.
 const BYTES_PER_TIMESTAMP: usize = 40;
@@ -23,13 +27,28 @@ const END: i64 = 2_145_916_800;
 /// Names that every installation of the time zone database has come first; aliases may be missing.
 const REGIONS: [&str; 6] = ["Africa/", "America/", "Asia/", "Australia/", "Europe/", "Pacific/"];
 
+/// How long an answer serves other subtasks. A machine's zone changes with a restart of the server, which changes the key.
+const MAX_AGE: Duration = Duration::from_secs(600);
+
+/// By server, the time of its start, and its `system_time_zone`. The query has thousands of expressions, which the
+/// server is slow to parse.
+static ZONES: Answers<(ServerIdentity, i64, Option<String>), Vec<String>> = Answers::new();
+
 /// The offset from UTC at a timestamp, in seconds.
 type Sample = (Timestamp, i32);
 
 /// Names of the time zone of the server's machine; all of them mean the same. If its offset never changes, the result
 /// is this offset, which every server knows. If no known zone matches, it is the current offset.
 pub async fn system_time_zone(conn: &mut Conn) -> Result<Vec<String>> {
-    const DOING: &str = "ask the source for its time zone";
+    let server = facts(conn).await?;
+    let abbreviation: Option<Option<String>> =
+        typed::first(conn, "SELECT @@system_time_zone").await.map_err(Error::query(DOING))?;
+    let key = (server.identity(), server.server_start, abbreviation.flatten());
+    let found = ZONES.get(key, MAX_AGE, Box::pin(compare_offsets(conn))).await?;
+    Ok(found.to_vec())
+}
+
+async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
     conn.query_drop("SET SESSION time_zone = 'SYSTEM'").await.map_err(Error::query(DOING))?;
     let timestamps: Vec<i64> = (0..END).step_by(WEEK as usize).collect();
     let (now, max_packet): (i64, usize) = conn
