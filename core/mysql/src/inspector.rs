@@ -17,7 +17,6 @@ use mysql_async::{
     Conn, Value,
     prelude::{FromRow, Queryable},
 };
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 pub use self::scanner::Scanner;
 use crate::{
@@ -202,8 +201,7 @@ impl Inspector {
     /// # Errors
     /// The server does not answer.
     pub async fn try_execute(&mut self, sql: &str, doing: &'static str) -> Result<Option<(u16, String)>> {
-        // The client library would log the refusal as an error.
-        let answer = self.conn.query_drop(sql).with_subscriber(NoSubscriber::default());
+        let answer = self.conn.query_drop(sql);
         match limited(async { Ok(answer.await) }).await? {
             Ok(()) => Ok(None),
             Err(mysql_async::Error::Server(error)) => Ok(Some((error.code, error.message))),

@@ -59,7 +59,8 @@ pub fn start(options: &LogOptions) -> Result<(), Error> {
     Ok(())
 }
 
-/// Our own crates at the configured level; libraries only from warnings on.
+/// Our own crates at the configured level; libraries only from warnings on. `mysql_async` is off, because it would log
+/// every refusal of a server as an error, together with the statement.
 fn filter(level: &str) -> Result<EnvFilter, Error> {
     let level = match level.to_ascii_lowercase().as_str() {
         // The trace output of libraries can contain passwords and rows.

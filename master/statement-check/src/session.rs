@@ -20,7 +20,6 @@ use dm_statement::{
 use dm_workload::Settings;
 use mysql_async::{Conn, Value, consts::ColumnType, prelude::Queryable};
 use tokio::time::timeout;
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 const KILL_AFTER: Duration = Duration::from_secs(4);
@@ -117,8 +116,7 @@ impl TrialConnection {
         };
         self.refused_settings.extend(link.set(&self.settings, mode).await?);
         link.is_busy = true;
-        // The client library would log the statement.
-        let result = timeout(KILL_AFTER, link.query(statements).with_subscriber(NoSubscriber::default())).await;
+        let result = timeout(KILL_AFTER, link.query(statements)).await;
         let reply = match result {
             Ok(Ok(Some(result))) => Ok(result),
             Ok(Err(mysql_async::Error::Server(error))) if !error_number::ends_connection(error.code) => {

@@ -6,7 +6,6 @@
 
 use dm_model::{TableName, name::quote_identifier};
 use mysql_async::{Conn, Row, ServerError, from_row_opt, prelude::Queryable};
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use super::schema;
 use crate::{
@@ -104,11 +103,11 @@ impl Scratch {
     }
 }
 
-/// Executes a statement that the server may refuse. The client library would log that as an error.
+/// Executes a statement that the server may refuse.
 async fn answer<T>(
     statement: impl Future<Output = mysql_async::Result<T>>,
 ) -> Result<std::result::Result<T, ServerError>> {
-    match statement.with_subscriber(NoSubscriber::default()).await {
+    match statement.await {
         Ok(result) => Ok(Ok(result)),
         Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => Ok(Err(error)),
         Err(error) => Err(Error::query(DOING)(error)),

@@ -4,7 +4,6 @@
 //! requests after a refused one are sent again: each refusal costs one round trip, and nothing is executed twice.
 
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, prelude::Queryable};
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use crate::error_number;
 
@@ -39,8 +38,7 @@ pub async fn run(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Reply>
     let mut replies = Vec::with_capacity(requests.len());
     while replies.len() < requests.len() {
         let (packet, mut statement_idx) = (next_packet(&requests[replies.len()..]), 0);
-        // The client library would log each refusal as an error.
-        let sent = send(conn, packet, &mut replies, &mut statement_idx).with_subscriber(NoSubscriber::default()).await;
+        let sent = send(conn, packet, &mut replies, &mut statement_idx).await;
         match sent {
             Err(Error::Server(error)) if !error_number::ends_connection(error.code) => {
                 replies.push(Err(StatementError { statement_idx, error }));

@@ -7,7 +7,6 @@
 use dm_ddl::{ParseContext, StatementKind, lexer::lex};
 use dm_model::name::quote_identifier;
 use mysql_async::{Conn, prelude::Queryable};
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use crate::text::binary;
 
@@ -83,8 +82,7 @@ impl SingleStatement {
 
 /// Frees the session's prepared statement, if it has one: it counts towards `max_prepared_stmt_count`.
 pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
-    // The client library would log the refusal as an error.
-    match conn.query_drop(RELEASE).with_subscriber(NoSubscriber::default()).await {
+    match conn.query_drop(RELEASE).await {
         Err(mysql_async::Error::Server(error)) if !crate::error_number::ends_connection(error.code) => Ok(()),
         other => other,
     }

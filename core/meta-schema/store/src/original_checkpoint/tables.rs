@@ -57,7 +57,7 @@ impl DmTable {
     }
 }
 
-/// Asked before a table is used, because the client library logs an error for every missing table.
+/// False also for a table that the user may not see, or whose name no table can have.
 pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
     // A task name may contain an emoji, but an identifier cannot, and comparing the two is error 1270.
     if table.table.chars().any(|character| character.len_utf8() > 3) {
