@@ -84,7 +84,7 @@ impl Ownership {
         );
         let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
         let supported = inspect_target(&target, &context.cell).await?;
-        let translator = Translator::new(source.capabilities.clone(), supported, config.collation.into());
+        let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
         let translator = Arc::new(translator.with_binary_columns(&config.binary_columns));
         let options = TakeoverOptions {
             n_appliers: n_appliers(config),

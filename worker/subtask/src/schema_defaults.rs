@@ -21,7 +21,7 @@ pub async fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber
     let mut conn = ownership.source.check_connection().await?;
     let now = charsets::read(&mut conn).await;
     let _closed = conn.disconnect().await;
-    let now: BTreeMap<_, _> = now?.schemas.into_iter().collect();
+    let now: BTreeMap<_, _> = now?.schemas.iter().cloned().collect();
     let schemas =
         ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
     let rows = schemas.map(|(name, defaults)| TableDefRow {

@@ -1,32 +1,30 @@
 //! Tracks which names in the source are views. Views are not replicated, but `RENAME TABLE a TO b` also renames a view,
 //! and the statement does not say whether `a` is one.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::effects::Removed;
 use dm_model::TableName;
 
 use crate::history::LaterStatement;
 
-/// The source's views and tables when replication started, plus the views created in the binlog since.
+/// The source's views and tables when replication started, plus the views created in the binlog since. Clones
+/// share the names until one of them changes, because these are the names of the whole server.
 #[derive(Debug, Clone, Default)]
 pub struct Views {
-    views: BTreeSet<TableName>,
-    others: BTreeSet<TableName>,
+    views: Arc<BTreeSet<TableName>>,
+    others: Arc<BTreeSet<TableName>>,
 }
 
 impl Views {
     /// `objects`: each name in the source, with `true` for a view.
     pub fn new(objects: impl Iterator<Item = (TableName, bool)>) -> Self {
-        let mut all = Self::default();
+        let (mut views, mut others) = (BTreeSet::new(), BTreeSet::new());
         for (name, is_view) in objects {
-            if is_view {
-                all.views.insert(name)
-            } else {
-                all.others.insert(name)
-            };
+            let names = if is_view { &mut views } else { &mut others };
+            names.insert(name);
         }
-        all
+        Self { views: Arc::new(views), others: Arc::new(others) }
     }
 
     /// The tables that the source had at the start of the run.
@@ -39,8 +37,10 @@ impl Views {
     }
 
     pub fn created(&mut self, view: TableName) {
-        self.others.remove(&view);
-        self.views.insert(view);
+        if self.others.contains(&view) {
+            Arc::make_mut(&mut self.others).remove(&view);
+        }
+        Arc::make_mut(&mut self.views).insert(view);
     }
 
     /// Whether a RENAME TABLE renamed a view. The initial list may be newer than the statement: a renamed view is then

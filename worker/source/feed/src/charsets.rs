@@ -1,6 +1,8 @@
 //! Reads the source's collation ids and its default charsets and collations. They are needed to interpret binlog
 //! events, and DDL that names no charset, such as `CREATE TABLE t (c TEXT)`.
 
+use std::sync::Arc;
+
 use dm_ddl::table::{SchemaDefaults, SourceCharsets};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -31,9 +33,6 @@ pub async fn read(conn: &mut Conn) -> dm_mysql::Result<SourceCharsets> {
     let schemas = schemas.into_iter().map(|(schema, charset, collation)| {
         (schema, SchemaDefaults { charset: Some(charset), collation: Some(collation) })
     });
-    Ok(SourceCharsets {
-        collations: names.into_iter().filter_map(|(id, name)| Some((u16::try_from(id).ok()?, name))).collect(),
-        utf8mb4,
-        schemas: schemas.collect(),
-    })
+    let collations = names.into_iter().filter_map(|(id, name)| Some((u16::try_from(id).ok()?, name)));
+    Ok(SourceCharsets { collations: Arc::new(collations.collect()), utf8mb4, schemas: schemas.collect() })
 }

@@ -29,7 +29,7 @@ pub const NO_BINLOG: Code = Code::new(
 /// Reading the charsets of all databases is slow on a server with many, and its subtasks often start together.
 static DESCRIPTIONS: Answers<DbConfig, Description> = Answers::new();
 
-type Description = (dm_ddl::Capabilities, SourceCharsets, ServerFacts);
+type Description = (Arc<dm_ddl::Capabilities>, SourceCharsets, ServerFacts);
 
 /// The server's UUID and its binlog files. Every start asks for them.
 static LOG_FILES: Answers<DbConfig, (String, Vec<schema::BinlogFile>)> = Answers::new();
@@ -46,7 +46,7 @@ pub struct Source {
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
-    pub capabilities: dm_ddl::Capabilities,
+    pub capabilities: Arc<dm_ddl::Capabilities>,
     pub relay: Option<Arc<dyn RelayLog>>,
     /// The server to which file names and offsets refer, if that may be a former one.
     server: Option<String>,
@@ -72,7 +72,7 @@ impl Source {
             Arc::unwrap_or_clone(described.await?)
         } else {
             let facts = ServerFacts::offline(config.flavor);
-            (dm_mysql::capabilities::of_offline_source(&facts), SourceCharsets::default(), facts)
+            (Arc::new(dm_mysql::capabilities::of_offline_source(&facts)), SourceCharsets::default(), facts)
         };
         let cluster = cluster.as_str();
         let second = format!("{cluster}/second");
@@ -217,5 +217,5 @@ async fn describe(source: &Connector) -> dm_mysql::Result<Description> {
     let charsets = charsets::read(&mut conn).await;
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok((capabilities?, charsets?, facts))
+    Ok((Arc::new(capabilities?), charsets?, facts))
 }

@@ -46,6 +46,7 @@ pub(crate) struct SourceTables {
 /// The part of [`SourceTables`] that does not depend on the task's rules.
 struct Catalog {
     entries: Vec<TableEntry>,
+    views: Views,
     children: Vec<TableName>,
     source_zone: Vec<String>,
 }
@@ -64,11 +65,12 @@ impl SourceTables {
             let source_zone = system_time_zone(&mut conn).await;
             let children = if needs_foreign_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
             let _closed = conn.disconnect().await;
-            Ok::<_, dm_mysql::Error>(Catalog { entries: entries?, children: children?, source_zone: source_zone? })
+            let entries = entries?;
+            let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
+            Ok::<_, dm_mysql::Error>(Catalog { entries, views, children: children?, source_zone: source_zone? })
         });
         let catalog = CATALOGS.get(key, Duration::ZERO, read).await?;
-        let Catalog { entries, children, source_zone } = &*catalog;
-        let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
+        let Catalog { entries, views, children, source_zone } = &*catalog;
         let (mut replicated, mut targets) = (Vec::new(), Vec::new());
         for entry in entries {
             if entry.is_table() && rules.block_allow.allows_table(&entry.name) {
@@ -85,6 +87,7 @@ impl SourceTables {
             ..Merges::default()
         };
         let targets = BTreeSet::from_iter(targets);
-        Ok(Self { replicated, merges, targets, children: children.clone(), source_zone: source_zone.clone(), views })
+        let (children, source_zone, views) = (children.clone(), source_zone.clone(), views.clone());
+        Ok(Self { replicated, merges, targets, children, source_zone, views })
     }
 }

@@ -1,18 +1,18 @@
 //! The default charset and collation of a database. A new table inherits them unless it specifies its own.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::Table;
 
-/// The source's defaults for statements that specify no character set or collation.
+/// The source's defaults for statements that specify no character set or collation. Clones share the lists.
 #[derive(Debug, Clone, Default)]
 pub struct SourceCharsets {
     /// Collation names by the IDs that binlog events use.
-    pub collations: BTreeMap<u16, String>,
+    pub collations: Arc<BTreeMap<u16, String>>,
     /// The default collation of `CHARACTER SET utf8mb4`; an event may override it.
     pub utf8mb4: Option<String>,
     /// Each database's defaults at the start of the run. They may differ from those at the binlog position being read.
-    pub schemas: Vec<(String, SchemaDefaults)>,
+    pub schemas: Arc<[(String, SchemaDefaults)]>,
 }
 
 /// A schema's defaults for tables created in it.
