@@ -136,7 +136,9 @@ impl<'a> Session<'a> {
     }
 
     async fn turn_until_end(&mut self) -> Result<Settings> {
-        let mut worked_at = Instant::now();
+        // The first session ends at once if it finds no work, because hundreds of subtasks may be starting. Later ones
+        // stay, or an outdated overview would end the standby again and again.
+        let mut worked_at = std::mem::replace(&mut self.inbox.has_had_session, true).then(Instant::now);
         loop {
             let settings = self.store.settings().await?;
             self.step(&settings).await?;
@@ -146,8 +148,8 @@ impl<'a> Session<'a> {
                 return Ok(settings);
             }
             if !self.is_idle() {
-                worked_at = Instant::now();
-            } else if is_replicating && worked_at.elapsed() >= STANDBY_AFTER {
+                worked_at = Some(Instant::now());
+            } else if is_replicating && worked_at.is_none_or(|at| at.elapsed() >= STANDBY_AFTER) {
                 return Ok(settings);
             }
             // The result of the last scan is saved at once.

@@ -31,6 +31,8 @@ pub struct Inbox {
     /// A server has refused a connection because of a limit. Scans that use headroom take more connections, and would
     /// fail in the same way after each restart, so they keep to the budget from then on.
     pub(crate) lacks_connections: bool,
+    /// Whether a session has run since the takeover.
+    pub(crate) has_had_session: bool,
     /// The counts of detachments at the last call of `take_detachments`.
     seen_detachments: BTreeMap<TableName, u64>,
     suspicions: BTreeMap<TableName, Suspicion>,
@@ -52,6 +54,7 @@ impl Inbox {
             status: watch::Sender::default(),
             is_urgent: watch::Sender::new(false),
             lacks_connections: false,
+            has_had_session: false,
             seen_detachments: BTreeMap::new(),
             suspicions: BTreeMap::new(),
         }
