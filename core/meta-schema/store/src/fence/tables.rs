@@ -192,6 +192,24 @@ const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT 
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = dm_model::name::quote_identifier(meta_schema);
+    // A listing of the schema grows with the number of tasks, because each has a table with its trailing copy there.
+    let probe = COLUMNS.map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE")).join(" UNION ALL ");
+    let probed = conn.query_drop(probe).await;
+    match probed {
+        Ok(()) => {}
+        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
+            create_missing(conn, meta_schema).await?;
+        }
+        Err(source) => return Err(Error::Query { doing: "look for the meta tables", source }),
+    }
+    for (table, column, data_type) in ADDED_COLUMNS {
+        ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
+    }
+    Ok(())
+}
+
+async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {
+    let schema = dm_model::name::quote_identifier(meta_schema);
     let present = schema::names_in(conn, meta_schema).await?;
     if present.is_empty() {
         let sql = format!("CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
@@ -218,9 +236,6 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
     for (reply, request) in replies.into_iter().zip(&creates) {
         reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");
-    }
-    for (table, column, data_type) in ADDED_COLUMNS {
-        ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
     }
     Ok(())
 }
