@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dm_binlog::{Body, Decoder, EventType};
 use dm_config::db::DbConfig;
-use dm_feed::{Source, start_time};
+use dm_feed::{LogListing, Source, start_time};
 use dm_fence::Resume;
 use dm_model::{
     Flavor, UnixMillis,
@@ -48,30 +48,29 @@ pub(crate) async fn check(
     if !is_same_server {
         return Ok(None);
     }
-    let files = source.log_files().await?;
+    let files = source.log_listing().await?;
     let stored = stored.filter(|stored| stored.server == *server);
-    if let Some(stored) = stored.filter(|stored| files.contains(&stored.file)) {
-        let found = created(source, &stored.file).await?;
+    if let Some(stored) = stored.filter(|stored| files.all.contains(&stored.file)) {
+        let found = created(source, &files, &stored.file).await?;
         if found != stored.created {
             return Err(reset(&stored.file, stored.created, found));
         }
     }
     let file = &resume.location.position.file;
-    if !files.contains(file) || stored.is_some_and(|stored| stored.file == *file) {
+    if !files.all.contains(file) || stored.is_some_and(|stored| stored.file == *file) {
         return Ok(None);
     }
-    let identity =
-        BinlogFileIdentity { created: created(source, file).await?, file: file.clone(), server: server.clone() };
+    let found = created(source, &files, file).await?;
+    let identity = BinlogFileIdentity { created: found, file: file.clone(), server: server.clone() };
     info!(file = %identity.file, created = identity.created, "the binlog file's identity is stored");
     Ok(Some(identity))
 }
 
 /// The time at which the source created the file, in Unix seconds.
-async fn created(source: &Source, file: &str) -> Result<i64, Report> {
+async fn created(source: &Source, files: &LogListing, file: &str) -> Result<i64, Report> {
     // A relay log that is not being written has not noticed a reset.
-    let server = source.without_relay();
-    let is_on_server = server.log_files().await?.iter().any(|name| name == file);
-    let first_time = if is_on_server {
+    let first_time = if files.on_server.iter().any(|name| name == file) {
+        let server = source.without_relay();
         let key = (server.connector.config().clone(), file.to_owned());
         *FIRST_TIMES.get(key, Duration::ZERO, Box::pin(start_time::first_time(&server, file))).await?
     } else {

@@ -25,5 +25,5 @@ pub mod start_time;
 
 pub use self::{
     relayed::{Opening, RelayLog, RelayReader},
-    source::{NO_BINLOG, Source},
+    source::{LogListing, NO_BINLOG, Source},
 };

@@ -34,6 +34,14 @@ type Description = (Arc<dm_ddl::Capabilities>, SourceCharsets, ServerFacts);
 /// The server's UUID and its binlog files. Every start asks for them.
 static LOG_FILES: Answers<DbConfig, (String, Vec<schema::BinlogFile>)> = Answers::new();
 
+/// The names of a source's binlog files, oldest first.
+#[derive(Debug)]
+pub struct LogListing {
+    /// Those on the server or in the relay log.
+    pub all: Vec<String>,
+    pub on_server: Vec<String>,
+}
+
 /// The source server as it was when this run began.
 #[derive(Debug, Clone)]
 pub struct Source {
@@ -190,6 +198,14 @@ impl Source {
 
     /// The names of the binlog files on the server or in the relay log, oldest first.
     pub async fn log_files(&self) -> Result<Vec<String>, Report> {
+        Ok(self.log_listing().await?.all)
+    }
+
+    /// As [`log_files`](Self::log_files), and which of them the server itself has.
+    ///
+    /// # Errors
+    /// The server does not list its files.
+    pub async fn log_listing(&self) -> Result<LogListing, Report> {
         let ask = Box::pin(async {
             let mut conn = self.check_connection().await?;
             let answer = (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
@@ -202,11 +218,12 @@ impl Source {
         if *server != current {
             files.clear();
         }
+        let on_server = files.iter().map(|file| file.name.clone()).collect();
         if let Some(relay) = &self.relay {
             let _reported_when_read = relay.ready().await;
             relay.add_files(server, &mut files);
         }
-        Ok(files.into_iter().map(|file| file.name).collect())
+        Ok(LogListing { all: files.into_iter().map(|file| file.name).collect(), on_server })
     }
 }
 
