@@ -9,14 +9,19 @@ use std::time::Duration;
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_config::start_time::StartTime;
 use dm_model::{
-    Location, UnixMillis,
+    Flavor, Location, UnixMillis,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_mysql::{Purpose, time_zone};
 use tokio::{sync::mpsc, time::timeout};
 use tracing::warn;
 
-use crate::{log, log::FromSource, log_error::of_ours, source::Source};
+use crate::{
+    log,
+    log::FromSource,
+    log_error::{failed, of_ours},
+    source::Source,
+};
 
 /// The source's stream does not end while the source writes. So the search ends when nothing comes for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -113,16 +118,22 @@ pub(super) fn undecodable(error: dm_binlog::Error) -> Report {
 }
 
 /// The time of the first event that was written to the file.
+///
+/// # Errors
+/// The stream fails or stays silent. Every file begins with such an event, so silence only shows that the source is slow.
 pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Report> {
-    let mut events = open(source, file);
-    let mut decoder = Decoder::new(source.flavor);
+    first_timestamp(open(source, file), source.flavor, file).await
+}
+
+async fn first_timestamp(mut events: FileEvents, flavor: Flavor, file: &str) -> Result<UnixMillis, Report> {
+    let mut decoder = Decoder::new(flavor);
     while let NextEvent::Event(raw) = next(&mut events).await? {
         let event = decoder.decode(&raw).map_err(undecodable)?;
         if event.header.timestamp > 0 {
             return Ok(UnixMillis(i64::from(event.header.timestamp) * 1_000));
         }
     }
-    Ok(UnixMillis(0))
+    Err(failed(&format!("the source has not sent the first event of {file} in time"), String::new(), Retry::Backoff))
 }
 
 /// Reads to the first transaction that is not older than `wanted`. Returns the end of the
@@ -147,5 +158,19 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
             return Ok(boundary.end);
         }
         boundary.pass(&event);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_without_an_event_gives_no_time_and_is_tried_again() {
+        let (events_tx, messages) = mpsc::channel(QUEUE);
+        drop(events_tx);
+        let events = FileEvents { messages, unread: Vec::new().into_iter() };
+        let report = first_timestamp(events, Flavor::MariaDb, "mysql-bin.000002").await.unwrap_err();
+        assert_eq!(report.retry, Retry::Backoff);
     }
 }
