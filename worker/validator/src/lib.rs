@@ -113,6 +113,8 @@ pub use self::{
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), LONGEST_PAUSE);
+/// The pauses start over after a session that has lasted this long. A login that times out must not count as one.
+const STEADY: Duration = Duration::from_secs(60);
 /// A comparison without replication gives up after so many failures.
 const MAX_ATTEMPTS: u32 = 5;
 
@@ -126,7 +128,7 @@ pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
             pauses.reset();
             continue;
         }
-        if began.elapsed() > LONGEST_PAUSE {
+        if began.elapsed() > STEADY {
             pauses.reset();
         }
         sleep(pauses.after_failure()).await;

@@ -2,7 +2,7 @@
 //!
 //! Work comes from replication through the inbox, or from an operator through the meta tables. All waiting validators
 //! of a process that have the same target share one poll of those tables. If it fails, they open their sessions, which
-//! report the error.
+//! report the error. If the target is only slow, they keep waiting: hundreds of logins would overload it further.
 
 use std::time::Duration;
 
@@ -42,9 +42,14 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
 }
 
 async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
-    while let Ok(mut store) = Box::pin(ValidationStore::connect(&config)).await {
-        loop {
-            let Ok(Ok(overview)) = timeout(ANSWER_LIMIT, store.overview()).await else { return };
+    loop {
+        let mut store = match Box::pin(ValidationStore::connect(&config)).await {
+            Ok(store) => store,
+            Err(dm_mysql::Error::ConnectTimeout { .. }) => continue,
+            Err(_) => return,
+        };
+        while let Ok(answer) = timeout(ANSWER_LIMIT, store.overview()).await {
+            let Ok(overview) = answer else { return };
             // Every waiting validator is woken, so only a change is published.
             if publisher.values.borrow().as_ref() != Some(&overview) {
                 publisher.values.send_replace(Some(overview));
