@@ -107,7 +107,38 @@ async fn mysql_8_4_is_not_locked_under_writes() -> Result<()> {
     mysql_is_not_locked_under_writes(Version::MYSQL_8_4).await
 }
 
-/// A commit in another database waits for a semi-synchronous replica, so the source has no moment without commits.
+/// The writers' transactions take two tables in both orders, so `LOCK TABLES` would deadlock.
+#[tokio::test]
+async fn mysql_that_always_commits_is_paused_without_errors() -> Result<()> {
+    let pair = start(Version::MYSQL_8_4, "auto").await?;
+    pair.on_source(&["CREATE TABLE app.u (v INT)"]).await?;
+    // This session counts as a commit in progress, until DM pauses the writes.
+    let mut committer = pair.source.root().await?;
+    committer.query_drop("SET gtid_next = 'ANONYMOUS'").await?;
+    let commit = async {
+        until_statement(&pair, "FLUSH TABLES").await?;
+        anyhow::Ok(committer.disconnect().await?)
+    };
+    start_long_select(&pair).await?;
+    let (n_before, is_done) = (n_executed(&pair, "Com_lock_tables").await?, Cell::new(false));
+    let write = async |first: &str, second: &str| {
+        let mut conn = pair.source.session().await?;
+        while !is_done.get() {
+            conn.query_drop("BEGIN").await?;
+            conn.query_drop(format!("INSERT INTO app.{first} VALUES (4)")).await?;
+            conn.query_drop("DO SLEEP(0.01)").await?;
+            conn.query_drop(format!("INSERT INTO app.{second} VALUES (5)")).await?;
+            conn.query_drop("COMMIT").await?;
+        }
+        anyhow::Ok(())
+    };
+    let begin = async { pair.begin().await.inspect(|_| is_done.set(true)) };
+    let (run, (), (), ()) = tokio::try_join!(begin, commit, write("t", "u"), write("u", "t"))?;
+    assert_eq!(n_executed(&pair, "Com_lock_tables").await?, n_before);
+    finish(&pair, run).await
+}
+
+/// A commit in another database waits for a semi-synchronous replica, so it outlasts every pause of the writes.
 #[tokio::test]
 async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Result<()> {
     let mut pair = start(Version::MYSQL_8_4, "auto").await?;
@@ -127,9 +158,10 @@ async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Re
         wait::until(counter, LIMIT, || async { Ok((n_executed(&pair, counter).await? > 0).then_some(())) }).await
     };
     until_counted("Rpl_semi_sync_source_wait_sessions").await?;
-    let (n_flushes, run) = (n_executed(&pair, "Com_flush").await?, pair.spawn().await?);
+    let run = pair.spawn().await?;
     until_counted("Com_unlock_tables").await?;
-    assert_eq!(n_executed(&pair, "Com_flush").await?, n_flushes);
+    // After a flush, this would wait for the long SELECT.
+    pair.source.execute_as_root(&["SET SESSION lock_wait_timeout = 1", "SELECT 1 FROM app.t"]).await?;
     pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
     written.await??;
     finish(&pair, run).await

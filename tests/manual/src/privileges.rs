@@ -40,7 +40,7 @@ rows! {
     ReadBinlogPosition, "source", "read the binlog position";
     ReadBinlog, "source", "read the binlog";
     LockTables, "source", "take [a brief lock](../reference/copy.md#locks-at-the-start-of-a-copy) for a read view";
-    LockServer, "source", "take the global read lock instead";
+    LockServer, "source", "pause the writes of a busy source instead, which causes no deadlocks";
     ReleaseTables, "source", "let DDL run during a round of the copy";
     ListPreparedXa, "source", "wait for prepared [XA transactions](../reference/sources.md#xa-transactions)";
     ReadReplicaStatus, "both", "read the status of a replica";
@@ -104,8 +104,7 @@ fn source() -> String {
     sql(&[
         CREATE_USER.to_owned(),
         statements(MYSQL, &[Duty::to_copy(MYSQL).as_slice(), Duty::REPLICATE].concat(), &shops()),
-        statements(MARIADB, &[Duty::LockServer, Duty::ReleaseTables], &shops())
-            + "   -- only where the source is MariaDB",
+        statements(MARIADB, &[Duty::ReleaseTables], &shops()) + "   -- only where the source is MariaDB",
     ])
 }
 

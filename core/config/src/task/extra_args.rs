@@ -15,7 +15,7 @@ pub enum Compression {
 /// How the full copy finds its snapshot position: the binlog position that corresponds to the copied rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotConsistency {
-    /// `None`, else `Lock`. On MariaDB, where it blocks no reads, `Flush` comes before `Lock`.
+    /// `None`, else `Lock`. Before `Lock`, the writes of MySQL are paused, and MariaDB gets `Flush`.
     #[default]
     Auto,
     /// `FLUSH TABLES WITH READ LOCK` for the snapshot position.

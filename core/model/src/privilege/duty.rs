@@ -137,12 +137,13 @@ impl Duty {
     /// Keeping whatever DEFINER an object has.
     pub const KEEP_ANY_DEFINER: &[Self] = &[Self::KeepDefiners, Self::KeepOrphanDefiners, Self::ActOnSystemUsers];
 
-    /// The source of a full copy. The global read lock can block reads in MySQL, and a managed service may deny it in
-    /// spite of RELOAD.
+    /// The source of a full copy. MySQL needs both locks' privileges to pause its writes. A managed service may deny the
+    /// global read lock in spite of RELOAD.
     pub fn to_copy(platform: Platform) -> Vec<Self> {
         let locks: &[Self] = match (platform.product, platform.provider) {
             (Product::MariaDb, None) => &[Self::LockServer, Self::ReleaseTables],
-            (Product::MariaDb, Some(_)) | (Product::MySql | Product::TiDb, _) => &[Self::LockTables],
+            (Product::MySql, None) => &[Self::LockServer, Self::LockTables],
+            (Product::MariaDb | Product::MySql, Some(_)) | (Product::TiDb, _) => &[Self::LockTables],
         };
         [&[Self::ReadTables, Self::InspectInnoDb, Self::ReadBinlogPosition][..], locks].concat()
     }

@@ -33,6 +33,11 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
         let without = "the copy cannot open a read view while the source commits without a pause, unless the task has \
                        `--consistency flush`";
         findings.extend(warning(Duty::LockTables, without));
+        if provider.is_none() {
+            let without = "the copy locks the tables of a source that commits without a pause, and transactions of \
+                           the application can fail with a deadlock";
+            findings.extend(warning(Duty::LockServer, without));
+        }
     }
     findings
 }
@@ -138,10 +143,11 @@ mod tests {
         let severities = |platform, held| -> Vec<CheckState> {
             to_copy(&account(platform, held), &["s"]).iter().map(|finding| finding.severity).collect()
         };
-        assert_eq!(severities(MYSQL, "SELECT, PROCESS, LOCK TABLES ON *.*"), []);
+        assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD, LOCK TABLES ON *.*"), []);
+        assert_eq!(severities(MYSQL, "SELECT, PROCESS, LOCK TABLES ON *.*"), [Warn]);
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD ON *.*"), [Warn]);
-        assert_eq!(severities(MYSQL, "SELECT, LOCK TABLES ON *.*"), [Warn]);
-        assert_eq!(severities(MYSQL, "LOCK TABLES ON *.*"), [Fail, Warn]);
+        assert_eq!(severities(MYSQL, "SELECT, RELOAD, LOCK TABLES ON *.*"), [Warn]);
+        assert_eq!(severities(MYSQL, "RELOAD, LOCK TABLES ON *.*"), [Fail, Warn]);
         assert_eq!(severities(MARIADB, "SELECT, PROCESS ON *.*"), [Warn]);
         assert_eq!(severities(MARIADB, "SELECT, PROCESS, BINLOG ADMIN ON *.*"), []);
     }

@@ -4,8 +4,8 @@
 //! view without a binlog has an empty location.
 //!
 //! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. By default that is first tried without a lock:
-//! MariaDB reports each snapshot's position, and in MySQL the snapshots start between two commits. Otherwise they start
-//! under a lock that lets the application read (ADR 104).
+//! MariaDB reports each snapshot's position, and in MySQL the snapshots start between two commits, for which DM pauses
+//! the writes if need be. Otherwise they start under a lock that lets the application read (ADR 104).
 
 mod between_commits;
 mod error;
@@ -13,6 +13,7 @@ mod on_replica;
 pub mod prepared_xa;
 mod read_lock;
 mod wait;
+mod write_pause;
 
 use std::time::Duration;
 
@@ -104,6 +105,13 @@ async fn try_open(
         && between_commits::is_provable(&mut readers[0], &server, lock.tables).await?;
     if is_searched && let Some(location) = between_commits::find(&mut readers, &server).await? {
         info!(%location, "consistent view without a lock");
+        return Ok(view(readers, location));
+    }
+    if is_searched
+        && consistency == SnapshotConsistency::Auto
+        && let Some(location) = Box::pin(write_pause::find(source, &mut readers, &server, lock.tables)).await?
+    {
+        info!(%location, "consistent view during a pause of the writes");
         return Ok(view(readers, location));
     }
     roll_back(&mut readers).await?;

@@ -32,8 +32,17 @@ pub(super) async fn is_provable(conn: &mut Conn, server: &ServerFacts, tables: &
 /// Begins the snapshots, and returns their location. `None`: the server has committed without a pause for
 /// [`SEARCH_LIMIT`].
 pub(super) async fn find(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Location>, Error> {
+    find_within(readers, server, SEARCH_LIMIT).await
+}
+
+/// As [`find`], with another limit.
+pub(super) async fn find_within(
+    readers: &mut [Conn],
+    server: &ServerFacts,
+    limit: Duration,
+) -> Result<Option<Location>, Error> {
     let since = Instant::now();
-    while since.elapsed() < SEARCH_LIMIT {
+    while since.elapsed() < limit {
         if let Some(location) = attempt(readers, server).await? {
             set_savepoints(readers).await?;
             return Ok(Some(location));
