@@ -15,6 +15,7 @@ use dm_subtask::{
     assignment::{Assignment, Operator, PasswordKey, TableAction, TableCommand},
     context::UnitContext,
     end::{Failure, Stop, UnitEnd},
+    start_queue::StartTurn,
     status::{Board, StatusCell, StatusView, SyncView, UnitView},
 };
 use dm_worker::unit;
@@ -79,6 +80,7 @@ impl Subtask {
             desired: receiver,
             cell: cell.clone(),
             locks: leader.client(),
+            start_turn: StartTurn::default(),
         };
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let (told, kept) = (stop.clone(), leader.clone());

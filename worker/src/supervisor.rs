@@ -35,7 +35,7 @@ use self::{
 };
 use crate::{
     metrics::ProcessMetrics,
-    supervisor::subtask::{Mailbox, SubtaskRunner},
+    supervisor::subtask::{Mailbox, StartQueues, SubtaskRunner},
 };
 
 /// Other workers take over so few sources without a queue, so a worker that shuts down ends them all at once.
@@ -55,6 +55,7 @@ pub struct SupervisorService {
     acted: AppliedRevision,
     locks: LockClient,
     relays: Relays,
+    queues: StartQueues,
     running: BTreeMap<SubtaskId, RunningSubtask>,
     ended_tx: mpsc::UnboundedSender<SubtaskId>,
     ended_rx: mpsc::UnboundedReceiver<SubtaskId>,
@@ -78,7 +79,8 @@ impl SupervisorService {
     ) -> Self {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
-        Self { desired, board, metrics, tasks, acted, locks, relays, running: BTreeMap::new(), ended_tx, ended_rx }
+        let (queues, running) = (StartQueues::default(), BTreeMap::new());
+        Self { desired, board, metrics, tasks, acted, locks, relays, queues, running, ended_tx, ended_rx }
     }
 
     /// Runs until drained or killed.
@@ -204,6 +206,7 @@ impl SupervisorService {
                     cell,
                     Arc::clone(&self.metrics),
                     self.locks.clone(),
+                    self.queues.clone(),
                 );
                 let (board, ended, ended_id, epoch) =
                     (self.board.clone(), self.ended_tx.clone(), id.clone(), assignment.epoch);

@@ -65,7 +65,9 @@ async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &
     let mut n_lost = 0;
     loop {
         let begun = Instant::now();
-        match run_ownership(context, resolved, stop).await {
+        let ended = run_ownership(context, resolved, stop).await;
+        context.start_turn.end();
+        match ended {
             Ok(end) | Err(EarlyEnd::End(end)) => return end,
             Err(EarlyEnd::TakeOverAgain(report)) => {
                 n_lost = lost_in_a_row(n_lost, begun.elapsed());
@@ -159,6 +161,7 @@ async fn run_units(
             return Ok(end);
         }
     }
+    ownership.context.start_turn.end();
     Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }
 

@@ -12,6 +12,7 @@ use dm_subtask::{
     context::UnitContext,
     end::{EarlyEnd, Stop},
     ownership::{FullCopy, Ownership},
+    start_queue::StartTurn,
     status::Board,
 };
 use dm_tests::{Server, ServerKind, ServerOptions, config_text};
@@ -107,6 +108,7 @@ impl Bench {
             desired: tokio::sync::watch::channel(assignment.clone()).1,
             assignment,
             locks: dm_subtask::lock_client::LockClient::channel().0,
+            start_turn: StartTurn::default(),
         };
         Ok((context, resolved))
     }

@@ -74,6 +74,7 @@ impl Round<'_> {
             context.cell.update(|view| view.counts.copied_bytes = n_bytes);
             return Ok(FullCopy { location: resume.location.clone(), is_fresh, is_running: false });
         }
+        context.start_turn.end();
         context.cell.announce(|view| {
             (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
             view.unit_view = UnitView::Load(LoadView::default());

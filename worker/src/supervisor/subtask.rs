@@ -21,6 +21,7 @@ use dm_subtask::{
     end::{Failure, Stop, UnitEnd},
     lock_client::LockClient,
     log_field,
+    start_queue::{StartQueue, StartTurn},
     status::{Pause, StatusCell},
 };
 use tokio::{
@@ -68,6 +69,15 @@ impl Mailbox {
     }
 }
 
+/// There are two queues, so that a command does not time out behind the subtasks of a lost worker.
+#[derive(Debug, Clone, Default)]
+pub struct StartQueues {
+    /// For `start-task` and `resume-task`.
+    requested: StartQueue,
+    /// For subtasks that come from another worker, or retry after an error.
+    automatic: StartQueue,
+}
+
 /// The task of the subtask.
 #[derive(Debug)]
 pub struct SubtaskRunner {
@@ -80,6 +90,9 @@ pub struct SubtaskRunner {
     cell: StatusCell,
     metrics: Arc<ProcessMetrics>,
     locks: LockClient,
+    queues: StartQueues,
+    /// Another owner has run this subtask before.
+    is_moved: bool,
     backoff: Backoff,
     /// Which operation started the units last.
     reason: Operation,
@@ -101,11 +114,13 @@ impl SubtaskRunner {
         cell: StatusCell,
         metrics: Arc<ProcessMetrics>,
         locks: LockClient,
+        queues: StartQueues,
     ) -> (Self, Mailbox) {
         let rules = backoff::BackoffRules::of(&assignment.source_yaml);
         let (tx, rx) = watch::channel(assignment);
         let (end, kill) = (CancellationToken::new(), CancellationToken::new());
         let mailbox = Mailbox { desired: tx, end: end.clone(), kill: kill.clone() };
+        let is_moved = desired.former.contains_key(&id);
         let life = Self {
             id,
             cluster_id: desired.cluster_id.clone(),
@@ -116,6 +131,8 @@ impl SubtaskRunner {
             cell,
             metrics,
             locks,
+            queues,
+            is_moved,
             backoff: Backoff::new(rules),
             reason: Operation::Start,
         };
@@ -188,6 +205,7 @@ impl SubtaskRunner {
             desired: self.desired.clone(),
             cell: self.cell.clone(),
             locks: self.locks.clone(),
+            start_turn: StartTurn::new(self.queue()),
         };
         let units = isolation::run(Box::pin(unit::run(context, stop.clone())), stop.kill.clone(), self.cell.clone());
         let mut units = std::pin::pin!(units);
@@ -224,6 +242,11 @@ impl SubtaskRunner {
                 }
             }
         }
+    }
+
+    fn queue(&self) -> &StartQueue {
+        let is_requested = self.reason == Operation::Resume || (self.reason == Operation::Start && !self.is_moved);
+        if is_requested { &self.queues.requested } else { &self.queues.automatic }
     }
 
     fn on_paused(&mut self, ended: UnitEnd) -> NextState {

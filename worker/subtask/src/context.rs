@@ -6,6 +6,7 @@ use tokio::sync::watch;
 use crate::{
     assignment::{Assignment, PasswordKey},
     lock_client::LockClient,
+    start_queue::StartTurn,
     status::StatusCell,
 };
 
@@ -21,4 +22,6 @@ pub struct UnitContext {
     pub desired: watch::Receiver<Assignment>,
     pub cell: StatusCell,
     pub locks: LockClient,
+    /// Each takeover waits for it. A unit ends it as soon as its real work begins.
+    pub start_turn: StartTurn,
 }

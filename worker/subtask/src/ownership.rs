@@ -63,7 +63,8 @@ pub struct FullCopy {
 }
 
 impl Ownership {
-    /// Connects to both sides and takes the target over. It waits as long as an earlier owner holds its locks.
+    /// Connects to both sides and takes the target over. It waits for its turn, and as long as an earlier owner holds its
+    /// locks.
     pub async fn begin(
         context: &UnitContext,
         resolved: &ResolvedSubtask,
@@ -83,20 +84,25 @@ impl Ownership {
             source.flavor,
         );
         let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
-        let supported = inspect_target(&target, &context.cell).await?;
-        let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
-        let translator = Arc::new(translator.with_binary_columns(&config.binary_columns));
         let options = TakeoverOptions {
             n_appliers: n_appliers(config),
             slicing: Slicing::FIRST,
             from_foreign_cluster: context.assignment.take_over,
             contents: RowColumns::Trusted,
         };
-        let since = Instant::now();
-        let mut takeover = take_over(&target, options).await?;
+        // The source has answered already, so a start whose source is unreachable never holds a turn.
+        let steps = Box::pin(async {
+            let supported = inspect_target(&target, context).await?;
+            let since = Instant::now();
+            let takeover = take_over(&target, options).await?;
+            context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
+            Ok::<_, EarlyEnd>((supported, takeover))
+        });
+        let (supported, mut takeover) = context.start_turn.begin(steps).await?;
+        let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
+        let translator = Arc::new(translator.with_binary_columns(&config.binary_columns));
         let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
-        context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
         info!(
             location = %takeover.taken.resume.location,
             low_watermark = %takeover.taken.resume.low_watermark,
@@ -142,7 +148,7 @@ impl Ownership {
 }
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
 /// supports.
-async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) -> Result<Capabilities, EarlyEnd> {
+async fn inspect_target(target: &FenceTarget, context: &UnitContext) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     /// Subtasks that start together share the lists of collations and the probes of the parser.
@@ -171,13 +177,14 @@ async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) 
         match asked.await {
             Ok(present) => break present,
             Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
+                context.start_turn.end();
                 tokio::time::sleep(pauses.after_failure()).await;
             }
             Err(error) => return Err(error.into()),
         }
     };
     // Otherwise the subtask would start over, and write into tables that it has already filled.
-    if present.is_empty() && cell.read().has_seen_checkpoint() {
+    if present.is_empty() && context.cell.read().has_seen_checkpoint() {
         return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
     }
     match missing_applier(&present, n_known) {

@@ -234,6 +234,7 @@ impl Driver {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
                 }
                 DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
+                    self.ownership.context.start_turn.end();
                     self.on_started(location, server_uuid)?
                 }
                 DriverEvent::Binlog(ConnectionEvent::Readable)
@@ -245,6 +246,7 @@ impl Driver {
                     tokio::task::yield_now().await;
                 }
                 DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
+                    self.ownership.context.start_turn.end();
                     self.binlog.on_broken(self.engine.stream_location(), report, cause)?
                 }
             }
