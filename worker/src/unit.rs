@@ -92,7 +92,7 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
 /// Takes the target over and runs the units once. A separate heartbeat watches the target, and interrupts the work if
 /// it stops answering.
 async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
-    let db = &resolved.config.target;
+    let (db, begun) = (&resolved.config.target, Instant::now());
     let connector = Connector::new(db, Purpose::Applier);
     let heartbeat = tokio::select! {
         biased;
@@ -126,7 +126,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     let target = Arc::clone(&ownership.target);
     let ended = tokio::select! {
         biased;
-        ended = run_units(ownership, inbox, resolved, stop) => ended,
+        ended = run_units(ownership, inbox, resolved, begun, stop) => ended,
         end = silence => Err(end),
     };
     // a statement that was interrupted may still reach the target
@@ -141,6 +141,7 @@ async fn run_units(
     mut ownership: Ownership,
     inbox: dm_validator::Inbox,
     resolved: &ResolvedSubtask,
+    begun: Instant,
     stop: &Stop,
 ) -> Result<UnitEnd, EarlyEnd> {
     let mut copier = dm_copy::Copier::new(&ownership);
@@ -156,7 +157,7 @@ async fn run_units(
         let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
         let replicate =
             |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });
-        let end = gap_watch::guard(resolved, stop, replicate).await?;
+        let end = gap_watch::guard(resolved, begun, stop, replicate).await?;
         if !matches!(end, UnitEnd::Finished) {
             return Ok(end);
         }

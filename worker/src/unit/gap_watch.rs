@@ -19,7 +19,7 @@ use dm_subtask::{
     config::ResolvedSubtask,
     end::{EarlyEnd, Stop, UnitEnd},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 const PERIOD: Duration = Duration::from_secs(5);
@@ -30,9 +30,11 @@ const MAX_AGE: Duration = Duration::from_secs(4);
 /// By configuration, and whether `log_replica_updates` is checked: the settings, and the gap of a replica.
 static SETTINGS: Answers<(DbConfig, bool), (BinlogSettings, Option<BinlogGap>)> = Answers::new();
 
-/// Runs `replicate`. If a gap appears, drains it and fails with the gap.
+/// Runs `replicate`. If a gap appears, drains it and fails with the gap. No answer is used that is older than
+/// `begun`, the beginning of the start.
 pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
     subtask: &ResolvedSubtask,
+    begun: Instant,
     stop: &Stop,
     replicate: impl FnOnce(Stop) -> F,
 ) -> Result<UnitEnd, EarlyEnd> {
@@ -41,7 +43,7 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
     let gap = tokio::select! {
         biased;
         ended = &mut replication => return ended,
-        gap = Box::pin(first_gap(subtask)) => gap,
+        gap = Box::pin(first_gap(subtask, begun)) => gap,
     };
     drain.cancel();
     match replication.await {
@@ -50,9 +52,9 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
     }
 }
 
-async fn first_gap(subtask: &ResolvedSubtask) -> BinlogGap {
-    // An operator may have corrected the source a moment ago.
-    let mut max_age = Duration::ZERO;
+async fn first_gap(subtask: &ResolvedSubtask, begun: Instant) -> BinlogGap {
+    // An operator may have corrected the source just before resuming the task.
+    let mut max_age = begun.elapsed().min(MAX_AGE);
     loop {
         match timeout(ANSWER_LIMIT, find_gap(subtask, max_age)).await {
             Ok(Ok(Some(gap))) => return gap,

@@ -63,14 +63,14 @@ pub struct FullCopy {
 }
 
 impl Ownership {
-    /// Connects to both sides and takes the target over. It waits for its turn, and as long as an earlier owner holds its
-    /// locks.
+    /// Connects to both sides and takes the target over. It waits for its turn, and as long as an earlier owner holds
+    /// its locks.
     pub async fn begin(
         context: &UnitContext,
         resolved: &ResolvedSubtask,
         validator: dm_validator::Handle,
     ) -> Result<Self, EarlyEnd> {
-        let config = &resolved.config;
+        let (config, begun) = (&resolved.config, Instant::now());
         let source = Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
         let counts = Arc::clone(context.cell.metrics());
@@ -92,7 +92,7 @@ impl Ownership {
         };
         // The source has answered already, so a start whose source is unreachable never holds a turn.
         let steps = Box::pin(async {
-            let supported = inspect_target(&target, context).await?;
+            let supported = inspect_target(&target, context, begun).await?;
             let since = Instant::now();
             let takeover = take_over(&target, options).await?;
             context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
@@ -147,8 +147,8 @@ impl Ownership {
     }
 }
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
-/// supports.
-async fn inspect_target(target: &FenceTarget, context: &UnitContext) -> Result<Capabilities, EarlyEnd> {
+/// supports, unless another subtask has asked since this start has `begun`.
+async fn inspect_target(target: &FenceTarget, context: &UnitContext, begun: Instant) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     /// Subtasks that start together share the lists of collations and the probes of the parser.
@@ -166,7 +166,7 @@ async fn inspect_target(target: &FenceTarget, context: &UnitContext) -> Result<C
                     capabilities::of_target(&mut conn, &facts).await
                 });
                 let key = target.connector().config().clone();
-                let supported = Arc::unwrap_or_clone(SUPPORTED.get(key, Duration::ZERO, ask).await?);
+                let supported = Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
                 Ok::<_, dm_mysql::Error>((present, task_fact::load(&mut conn, target).await?.n_appliers, supported))
             }
             .await;
