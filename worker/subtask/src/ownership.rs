@@ -34,6 +34,8 @@ use crate::{
 #[derive(Debug)]
 pub struct Ownership {
     pub context: UnitContext,
+    /// When this start began, which is before it waited for its turn.
+    pub begun: Instant,
     pub config: SubtaskConfig,
     pub rules: Rules,
     pub online_ddl: Option<OnlineDdl>,
@@ -113,6 +115,7 @@ impl Ownership {
         let context = context.clone();
         Ok(Self {
             context,
+            begun,
             config,
             rules,
             online_ddl,

@@ -123,7 +123,7 @@ impl EngineStart {
     async fn load(ownership: &Ownership) -> Result<(Self, TaskFacts), EarlyEnd> {
         let Ownership { target, takeover, config, .. } = ownership;
         let SourceTables { replicated, merges, targets, children, source_zone, views } =
-            SourceTables::read(ownership).await?;
+            SourceTables::read_at_start(ownership).await?;
 
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
         let table_defs = table_defs::load(&mut conn, target).await?;

@@ -2,15 +2,16 @@
 //!
 //! The catalog describes the source as it is now, which may be later than the location that replication starts from.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_config::db::DbConfig;
+use dm_fence::Resume;
 use dm_model::{
-    TableName,
+    BinlogPosition, TableName,
     error::{Coded, Report, Retry},
 };
 use dm_mysql::{
-    foreign_keys,
+    facts, foreign_keys,
     schema::{self, TableEntry},
     time_zone::system_time_zone,
 };
@@ -23,6 +24,7 @@ use dm_subtask::{
     end::{EarlyEnd, Failure},
     ownership::Ownership,
 };
+use mysql_async::Conn;
 
 /// By configuration, and whether foreign keys are needed. The server opens every table for these lists, so subtasks that
 /// start together share them.
@@ -45,32 +47,95 @@ pub(crate) struct SourceTables {
 
 /// The part of [`SourceTables`] that does not depend on the task's rules.
 struct Catalog {
+    /// The end of the binlog just before the listing. `None` if the server has not shown it.
+    listed_after: Option<BinlogEnd>,
     entries: Vec<TableEntry>,
     views: Views,
     children: Vec<TableName>,
     source_zone: Vec<String>,
 }
 
-impl SourceTables {
-    /// # Errors
-    /// The source does not answer, or the task's routes cannot be applied to one of its tables.
-    pub(crate) async fn read(ownership: &Ownership) -> Result<Self, EarlyEnd> {
-        let Ownership { config, rules, context, .. } = ownership;
-        let needs_foreign_keys = ownership.applies_cascades() || config.is_sharded();
+impl Catalog {
+    /// Returns a listing that began less than `max_age` ago, or later.
+    async fn get(ownership: &Ownership, max_age: Duration) -> dm_mysql::Result<Arc<Self>> {
+        let needs_foreign_keys = ownership.applies_cascades() || ownership.config.is_sharded();
         let key = (ownership.source.connector.config().clone(), needs_foreign_keys);
         let read = Box::pin(async {
             // Errors are returned only after the disconnect, so that the server does not count an aborted connection.
             let mut conn = ownership.source.check_connection().await?;
-            let entries = schema::table_names(&mut conn).await;
-            let source_zone = system_time_zone(&mut conn).await;
-            let children = if needs_foreign_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
+            let catalog = Self::list(&mut conn, needs_foreign_keys).await;
             let _closed = conn.disconnect().await;
-            let entries = entries?;
-            let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
-            Ok::<_, dm_mysql::Error>(Catalog { entries, views, children: children?, source_zone: source_zone? })
+            catalog
         });
-        let catalog = CATALOGS.get(key, Duration::ZERO, read).await?;
-        let Catalog { entries, views, children, source_zone } = &*catalog;
+        CATALOGS.get(key, max_age, read).await
+    }
+
+    async fn list(conn: &mut Conn, needs_foreign_keys: bool) -> dm_mysql::Result<Self> {
+        let server = facts(conn).await?;
+        // A task that only copies may lack the privilege for this.
+        let end = schema::binlog_end_position(conn, &server).await.ok().flatten();
+        let listed_after = end.map(|position| BinlogEnd { server_uuid: server.server_uuid, position });
+        let entries = schema::table_names(conn).await?;
+        let source_zone = system_time_zone(conn).await?;
+        let children = if needs_foreign_keys { foreign_keys::children(conn).await? } else { Vec::new() };
+        let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
+        Ok(Self { listed_after, entries, views, children, source_zone })
+    }
+}
+
+/// Where the binlog of a server ended at some time.
+struct BinlogEnd {
+    server_uuid: String,
+    position: BinlogPosition,
+}
+
+impl BinlogEnd {
+    /// Whether the server had logged everything before this position in the binlog of `server_uuid`.
+    fn covers(&self, server_uuid: &str, position: &BinlogPosition) -> bool {
+        self.server_uuid == server_uuid && !position.file.is_empty() && self.position.has_reached(position)
+    }
+}
+
+/// The stored progress, if replication continues there and the target has nothing from beyond its location.
+fn exact_resume(ownership: &Ownership) -> Option<&Resume> {
+    let Ownership { takeover, source, context, copy, .. } = ownership;
+    let resume = &takeover.taken.resume;
+    let is_exact = resume.source_uuid == source.facts.server_uuid
+        && resume.committed_above.is_empty()
+        && takeover.taken.intents.is_empty()
+        && context.assignment.start_time.is_none()
+        && copy.as_ref().is_none_or(|copy| !copy.is_fresh && !copy.is_running);
+    is_exact.then_some(resume)
+}
+
+impl SourceTables {
+    /// Lists the tables as they are now.
+    ///
+    /// # Errors
+    /// The source does not answer, or the task's routes cannot be applied to one of its tables.
+    pub(crate) async fn read(ownership: &Ownership) -> Result<Self, EarlyEnd> {
+        let catalog = Catalog::get(ownership, Duration::ZERO).await?;
+        Self::select(ownership, &catalog)
+    }
+
+    /// As [`read`](Self::read), but accepts a listing that was made while this start waited for its turn, so that one
+    /// listing serves all subtasks of a failed worker. The listing must not be older than the stored progress, which
+    /// the previous owner may have advanced meanwhile. Replication then finds every later change in the binlog.
+    pub(super) async fn read_at_start(ownership: &Ownership) -> Result<Self, EarlyEnd> {
+        if let Some(resume) = exact_resume(ownership) {
+            let catalog = Catalog::get(ownership, ownership.begun.elapsed()).await?;
+            let end = catalog.listed_after.as_ref();
+            if end.is_some_and(|end| end.covers(&resume.source_uuid, &resume.location.position)) {
+                return Self::select(ownership, &catalog);
+            }
+        }
+        Self::read(ownership).await
+    }
+
+    /// Applies the task's rules to the catalog.
+    fn select(ownership: &Ownership, catalog: &Catalog) -> Result<Self, EarlyEnd> {
+        let Ownership { config, rules, context, .. } = ownership;
+        let Catalog { entries, views, children, source_zone, .. } = catalog;
         let (mut replicated, mut targets) = (Vec::new(), Vec::new());
         for entry in entries {
             if entry.is_table() && rules.block_allow.allows_table(&entry.name) {
@@ -89,5 +154,22 @@ impl SourceTables {
         let targets = BTreeSet::from_iter(targets);
         let (children, source_zone, views) = (children.clone(), source_zone.clone(), views.clone());
         Ok(Self { replicated, merges, targets, children, source_zone, views })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_covers_only_earlier_positions_of_its_own_server() {
+        let end = BinlogEnd { server_uuid: "a".to_owned(), position: BinlogPosition::new("log.000002", 500) };
+        let covers = |server: &str, file: &str, offset: u64| end.covers(server, &BinlogPosition::new(file, offset));
+        assert!(covers("a", "log.000002", 500));
+        assert!(covers("a", "log.000001", 900));
+        assert!(!covers("a", "log.000002", 501));
+        assert!(!covers("a", "log.000003", 4));
+        assert!(!covers("b", "log.000001", 4));
+        assert!(!covers("a", "", 0));
     }
 }
