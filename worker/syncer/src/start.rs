@@ -31,8 +31,9 @@ use dm_replication::{
     tables::table_list,
 };
 use dm_schema::StoredTableDef;
+use dm_shard::MergedTable;
 use dm_store::fence::{
-    prepared_xa, table_check,
+    merged_table, prepared_xa, table_check,
     task_fact::{self, BinlogFileIdentity, Fact, TaskFacts},
 };
 use dm_subtask::{
@@ -79,6 +80,10 @@ pub(super) struct EngineStart {
     pub(super) detached: Vec<TableStream>,
     /// The progress rows of the control stream. Empty while no table can leave the main stream.
     pub(super) control_rows: Vec<ProgressRow>,
+    /// The state of the shard-DDL lock of each merged table.
+    pub(super) merged: Vec<MergedTable>,
+    /// The id of the last command for a table that was executed.
+    pub(super) last_command: Option<u64>,
 }
 
 /// Finds the start location, stores it, and returns it with the state that belongs to it.
@@ -121,7 +126,7 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
 impl EngineStart {
     /// Reads the source's tables, and the state in which the previous owner has left the target. It writes nothing.
     async fn load(ownership: &Ownership) -> Result<(Self, TaskFacts), EarlyEnd> {
-        let Ownership { target, takeover, config, .. } = ownership;
+        let Ownership { target, takeover, config, context, .. } = ownership;
         let SourceTables { replicated, merges, targets, children, source_zone, views } =
             SourceTables::read_at_start(ownership).await?;
 
@@ -133,6 +138,8 @@ impl EngineStart {
         let detached = table_defs::load_tables(&mut conn, target).await?;
         let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
+        let merged = merged_table::load(&mut conn, target).await?;
+        let last_command = task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
         let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
         let _closed = conn.disconnect().await;
 
@@ -162,6 +169,8 @@ impl EngineStart {
             replicated,
             detached,
             control_rows: ownership.control_rows.clone(),
+            merged,
+            last_command,
         };
         Ok((start, facts))
     }

@@ -37,7 +37,7 @@ use dm_replication::{
     table_stream::TableStream,
 };
 use dm_runtime::clock;
-use dm_store::fence::{SqlWrite, merged_table, stream, task_fact};
+use dm_store::fence::{SqlWrite, stream};
 use dm_subtask::{
     end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
@@ -136,19 +136,13 @@ impl Streams {
             ..config
         });
         let mut control = ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
-        let (mut merged, mut last_command) = (Vec::new(), None);
         // The control connection has progress rows only if tables may be detached, as in a sharded task.
         if !begin.control_rows.is_empty() {
-            let (mut conn, target) = (control.connect_reader().await?, &ownership.target);
-            merged = merged_table::load(&mut conn, target).await?;
-            last_command =
-                task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
-            let _closed = conn.disconnect().await;
             let EngineStart { resume, table_defs, detached, .. } = &begin;
             let start = members::Known { resume, is_copied: begin.is_copied, table_defs, detached };
             // Before any table is detached, the coordinator needs all definitions, to know the shards and foreign keys.
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
-            control.write(&table_defs::put(target, &learned, &[])).await?;
+            control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
             begin.table_defs.extend(learned);
         }
         let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, unfinished, .. } = begin;
@@ -156,7 +150,7 @@ impl Streams {
         Ok(Self {
             stop: stop.clone(),
             holds: repair::offer(&ownership, &config),
-            core: Coordinator::new(Arc::clone(&config), stored, merged),
+            core: Coordinator::new(Arc::clone(&config), stored, begin.merged),
             config,
             source: SourceContext {
                 end: LogEnd::follow(&ownership.source),
@@ -175,7 +169,7 @@ impl Streams {
             first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished }),
             running: RunningStreams::new(),
             laps: BTreeMap::new(),
-            commands: UserCommands::new(ownership.context.desired.clone(), last_command),
+            commands: UserCommands::new(ownership.context.desired.clone(), begin.last_command),
             last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
             ownership,
