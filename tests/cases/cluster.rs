@@ -60,5 +60,7 @@ mod tasks;
 mod tls;
 #[path = "cluster/validation.rs"]
 mod validation;
+#[path = "cluster/without_binlog.rs"]
+mod without_binlog;
 #[path = "cluster/writes.rs"]
 mod writes;

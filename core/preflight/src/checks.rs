@@ -48,8 +48,9 @@ pub async fn check(
 ) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
-    for server in &sources {
-        check_binlog(server, migration)?;
+    // A copy needs no binlog, but TiDB offers no lock for a read view either.
+    for server in sources.iter().filter(|server| !migration.copy_only || server.facts().is_tidb) {
+        check_binlog(server)?;
     }
     let wanted = migration.target_tables(selected)?;
     let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await?;
@@ -88,11 +89,9 @@ fn is_same_server(one: &Server, other: &Server) -> bool {
     one.identity() == other.identity() && one.server_start.abs_diff(other.server_start) <= 5
 }
 
-fn check_binlog(source: &Server, migration: &Migration) -> Result<()> {
+fn check_binlog(source: &Server) -> Result<()> {
     let facts = source.facts();
-    let violation =
-        if migration.copy_only { check::source(facts) } else { check::full_row_logging(facts).into_iter().next() };
-    let Some(violation) = violation else { return Ok(()) };
+    let Some(violation) = check::full_row_logging(facts).into_iter().next() else { return Ok(()) };
     let check::Fix { advice, statement } = violation.fix(facts.provider);
     let command = statement.map(|statement| format!(" Run this there:\n  {statement}")).unwrap_or_default();
     Err(refusal(violation.code(), format!("on {}, {violation}", source.title)).with_workaround(advice + &command))

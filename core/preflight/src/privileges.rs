@@ -119,12 +119,12 @@ impl<'a> Side<'a> {
         let facts = self.server.facts();
         let (platform, is_read_only) = (facts.platform(), facts.read_only);
         let mut essential = self.lacking_now(&[Duty::ReadTables]);
-        // A copy reads the binlog position, but not the binlog.
-        essential.extend(self.lacking_now(if migration.copy_only {
-            &[Duty::ReadBinlogPosition]
-        } else {
-            Duty::STREAM
-        }));
+        if !migration.copy_only {
+            essential.extend(self.lacking_now(Duty::STREAM));
+        } else if facts.log_bin {
+            // A copy reads the binlog position, but not the binlog.
+            essential.extend(self.lacking_now(&[Duty::ReadBinlogPosition]));
+        }
         self.essential = essential;
         self.duties = Duty::to_copy(platform);
         if migration.copy_only {

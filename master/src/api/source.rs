@@ -11,7 +11,7 @@ use dm_model::{
     Flavor, SourceId, WorkerName,
     error::Scope,
     privilege::{Databases, Duty},
-    server::check::{self, Requirement},
+    server::check::{self, Requirement, Violation},
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, grants};
 use dm_proto::pb::{self, CommonWorkerResponse, SourceOp};
@@ -109,7 +109,8 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             (true, true) | (false, false) => client,
         };
         let (facts, missing) = verify(context, leading, &source).await?;
-        notes.push((!missing.is_empty()).then(|| lacking(&missing)));
+        let lack = (!missing.is_empty()).then(|| lacking(&missing));
+        notes.push(lack.into_iter().chain(not_replicable(&source, &facts)));
         verified.push((source.source_id.clone(), fill(text, &source, &facts), client));
     }
     let mut created: Vec<SourceId> = Vec::new();
@@ -127,8 +128,8 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         info!(%source, "source created");
     }
     let mut elements = placed(leading, &created, worker).await;
-    for (element, note) in elements.iter_mut().zip(notes) {
-        if let Some(note) = note {
+    for (element, notes) in elements.iter_mut().zip(notes) {
+        for note in notes {
             element.msg = if element.msg.is_empty() { note } else { format!("{}; {note}", element.msg) };
         }
     }
@@ -137,6 +138,18 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
 
 fn lacking(privileges: &[&str]) -> String {
     format!("the user cannot read the binlog: lack of privileges: {}", privileges.join(", "))
+}
+
+/// Why the server logs no rows. An offline source has no server.
+fn logs_no_rows(source: &SourceConfig, facts: &ServerFacts) -> Option<Violation> {
+    check::source(facts).filter(|_| !source.is_offline())
+}
+
+/// The warning for a server that logs no rows. The precheck refuses the tasks that need them.
+fn not_replicable(source: &SourceConfig, facts: &ServerFacts) -> Option<String> {
+    let violation = logs_no_rows(source, facts)?;
+    let fix = violation.fix(facts.provider);
+    Some(format!("this source can be copied (`task-mode: full` or `dump`), but not replicated: {violation}. {fix}"))
 }
 
 async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
@@ -191,15 +204,7 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             return Err(Error::Unchangeable { key: "case-sensitive", workaround });
         }
         let (facts, missing) = verify(context, leading, &source).await?;
-        let replicates = |text: &str| {
-            TaskConfig::parse(text).is_ok_and(|(task, _)| {
-                task.mode.has_sync()
-                    && !task.ignore_checking_items.iter().any(|item| item == "all" || item == "replication_privilege")
-            })
-        };
-        if !missing.is_empty() && state.subtasks_of_source(&id).any(|subtask| replicates(subtask.config.as_str())) {
-            return Err(Error::BadArgument { what: "user for the tasks of this source", text: lacking(&missing) });
-        }
+        check_replicating_tasks(&state, &source, &facts, &missing)?;
         source_change::check(context, &state, &source).await?;
         let text = if source.server_id == 0 && old.server_id != 0 {
             with_key(text, "server-id", &old.server_id.to_string())
@@ -207,10 +212,10 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             text.clone()
         };
         let (source, _) = SourceConfig::parse(&text)?;
-        verified.push((id, fill(&text, &source, &facts), present.config_revision));
+        verified.push((id, fill(&text, &source, &facts), present.config_revision, not_replicable(&source, &facts)));
     }
     let mut elements = Vec::new();
-    for (source, text, revision) in verified {
+    for (source, text, revision, warning) in verified {
         let expect = Expect::ChangedAt(revision);
         let put = PutSource { source: source.clone(), config: ConfigText::new(text), expect };
         let done = leading.propose(Command::PutSource(put)).await?;
@@ -218,11 +223,33 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         let subtasks: Vec<_> = state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
         let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
         notes.extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
+        notes.extend(warning);
         notes.retain(|note| !note.is_empty());
         let msg = notes.join("; ");
         elements.push(element(&leading.cluster.local(), &source, &msg));
     }
     Ok(elements)
+}
+
+/// Refuses a server or an account with which the source's tasks could not go on replicating. No precheck follows an update.
+fn check_replicating_tasks(
+    state: &State,
+    source: &SourceConfig,
+    facts: &ServerFacts,
+    missing: &[&str],
+) -> Result<(), Error> {
+    let id = &source.source_id;
+    let tasks = state.subtasks_of_source(id).filter_map(|subtask| TaskConfig::parse(subtask.config.as_str()).ok());
+    for (task, _) in tasks.filter(|(task, _)| task.mode.has_sync()) {
+        if let Some(violation) = logs_no_rows(source, facts) {
+            return Err(Error::SourceSetting { source_id: id.clone(), violation, provider: facts.provider });
+        }
+        let is_ignored = task.ignore_checking_items.iter().any(|item| item == "all" || item == "replication_privilege");
+        if !missing.is_empty() && !is_ignored {
+            return Err(Error::BadArgument { what: "user for the tasks of this source", text: lacking(missing) });
+        }
+    }
+    Ok(())
 }
 
 async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
@@ -244,7 +271,7 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
     Ok(elements)
 }
 
-/// Connects and checks what replication cannot do without. Also returns the privileges for the binlog that the user lacks.
+/// Connects and checks that the server fits the source file. Also returns the privileges for the binlog that the user lacks.
 async fn verify(
     context: &Context,
     leading: &LeaderState,
@@ -283,7 +310,9 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
         return Err(Error::OtherFlavor { source_id: source.source_id.clone(), given, found });
     }
     let lacks_gtids = Requirement::Gtids.check(facts).filter(|_| source.enable_gtid);
-    match lacks_gtids.or_else(|| check::source(facts)) {
+    // Without a binlog, a read view rests on a lock, and TiDB accepts LOCK TABLES without locking.
+    let lacks_binlog = Requirement::Binlog.check(facts).filter(|_| source.enable_relay || facts.is_tidb);
+    match lacks_gtids.or(lacks_binlog) {
         Some(violation) => {
             Err(Error::SourceSetting { source_id: source.source_id.clone(), violation, provider: facts.provider })
         }

@@ -13,7 +13,7 @@ use dm_tests::{
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
-use super::fixture::{Bench, SOON, execute, has_code, refused, rows, source_text};
+use super::fixture::{Bench, SOON, execute, has_code, refused, rows, says, source_text};
 use dm_tests::wait;
 
 async fn start() -> Result<Bench> {
@@ -216,7 +216,7 @@ async fn servers_that_do_not_fit() -> Result<()> {
     let server = Server::start(ServerKind::MariaDb, options).await?;
     let file = bench.file("statement.yaml", &source_text("statement", &server))?;
     let answer = dmctl.json(&["operate-source", "create", &file]).await?;
-    check("binlog_format STATEMENT", refused(&answer, 60304));
+    check("binlog_format STATEMENT", says(&answer, &["but not replicated", "SET GLOBAL binlog_format = 'ROW'"]));
     execute(
         &server,
         &[
@@ -226,34 +226,31 @@ async fn servers_that_do_not_fit() -> Result<()> {
         ],
     )
     .await?;
-    let answer = dmctl.json(&["operate-source", "create", &file]).await?;
-    if answer["result"] == true {
-        let file = bench.file("mixed.yaml", &bench.task("mixed", "all", &["statement"], "mixed"))?;
-        let answer = dmctl.json(&["start-task", &file]).await?;
-        let said = answer["checkResult"].as_str().unwrap_or_default();
-        check("binlog_format MIXED", has_code(said, 26005));
-        ensure!(said.contains("mysql_binlog_format") && said.contains("MIXED"), "{answer:#}");
-        execute(&server, &["SET GLOBAL binlog_format = 'ROW'", "SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
-        let answer = dmctl.json(&["start-task", &file]).await?;
-        check("binlog_row_image", has_code(answer["checkResult"].as_str().unwrap_or_default(), 26005));
-        // a target that accepts no tables without a primary key
-        execute(&server, &["SET GLOBAL binlog_row_image = 'FULL'", "CREATE TABLE mixed.keyless (v INT)"]).await?;
-        bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = ON"]).await?;
-        let answer = dmctl.json(&["start-task", &file]).await?;
-        let said = answer["checkResult"].as_str().unwrap_or_default();
-        ensure!(said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"), "{answer:#}");
-        // it accepts a key that only the target table has, and a unique key without NULL; a prepared transaction is a warning
-        bench.target.execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"]).await?;
-        let xa =
-            ["XA START 'a', 'b', 7", "INSERT INTO mixed.u VALUES (1)", "XA END 'a', 'b', 7", "XA PREPARE 'a', 'b', 7"];
-        execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat()).await?;
-        let answer = dmctl.json(&["check-task", &file]).await?;
-        let said = answer["msg"].as_str().unwrap_or_default();
-        ensure!(answer["result"] == true && !said.contains("innodb_force_primary_key"), "{answer:#}");
-        ensure!(said.contains("X'61',X'62',7"), "{answer:#}");
-        bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"]).await?;
-        dmctl.ok(&["operate-source", "stop", "statement"]).await?;
-    }
+    ensure!(answer["result"] == true, "{answer:#}");
+    let file = bench.file("mixed.yaml", &bench.task("mixed", "all", &["statement"], "mixed"))?;
+    let answer = dmctl.json(&["start-task", &file]).await?;
+    let said = answer["checkResult"].as_str().unwrap_or_default();
+    check("binlog_format MIXED", has_code(said, 26005));
+    ensure!(said.contains("mysql_binlog_format") && said.contains("MIXED"), "{answer:#}");
+    execute(&server, &["SET GLOBAL binlog_format = 'ROW'", "SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
+    let answer = dmctl.json(&["start-task", &file]).await?;
+    check("binlog_row_image", has_code(answer["checkResult"].as_str().unwrap_or_default(), 26005));
+    // a target that accepts no tables without a primary key
+    execute(&server, &["SET GLOBAL binlog_row_image = 'FULL'", "CREATE TABLE mixed.keyless (v INT)"]).await?;
+    bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = ON"]).await?;
+    let answer = dmctl.json(&["start-task", &file]).await?;
+    let said = answer["checkResult"].as_str().unwrap_or_default();
+    ensure!(said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"), "{answer:#}");
+    // it accepts a key that only the target table has, and a unique key without NULL; a prepared transaction is a warning
+    bench.target.execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"]).await?;
+    let xa = ["XA START 'a', 'b', 7", "INSERT INTO mixed.u VALUES (1)", "XA END 'a', 'b', 7", "XA PREPARE 'a', 'b', 7"];
+    execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat()).await?;
+    let answer = dmctl.json(&["check-task", &file]).await?;
+    let said = answer["msg"].as_str().unwrap_or_default();
+    ensure!(answer["result"] == true && !said.contains("innodb_force_primary_key"), "{answer:#}");
+    ensure!(said.contains("X'61',X'62',7"), "{answer:#}");
+    bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"]).await?;
+    dmctl.ok(&["operate-source", "stop", "statement"]).await?;
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
 }

@@ -38,6 +38,15 @@ async fn bad_input_writes_nothing() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_copy_needs_no_binlog() -> Result<()> {
+    let options = ServerOptions::default().with("--skip-log-bin");
+    let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, options).await?;
+    shop.migrate("SRC/shop DST --copy-only")?.exits(0, "Copied")?;
+    shop.same("users").await?;
+    shop.same("log").await
+}
+
+#[tokio::test]
 async fn a_failed_precheck_does_not_block_the_next_attempt() -> Result<()> {
     let shop = Shop::start().await?;
     shop.source.execute(&["CREATE TABLE shop.history (id INT PRIMARY KEY) WITH SYSTEM VERSIONING"]).await?;

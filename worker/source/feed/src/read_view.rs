@@ -116,7 +116,7 @@ async fn try_open(
     }
     roll_back(&mut readers).await?;
     let location = match lock.acquire(&mut readers[0], &server).await? {
-        LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, facts).await {
+        LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, &server).await {
             Err(error) if error.retry() == Retry::Backoff => {
                 lock.show(Wait::Snapshot { cause: Chain(&error).to_string() });
                 return Ok(None);
@@ -226,7 +226,11 @@ pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
     conn.query_drop(format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await
 }
 
+/// A server without a binlog is not asked, because even its empty answer takes REPLICATION CLIENT.
 async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Error> {
+    if !facts.log_bin {
+        return Ok(Location::default());
+    }
     Ok(schema::binlog_status(conn, facts).await?.unwrap_or_default())
 }
 
