@@ -59,7 +59,9 @@ async fn precheck_items() -> Result<()> {
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
 
     let answer = bench.dmctl().ok(&["check-task", &bench.file("pre.yaml", &only("z"))?]).await?.to_string();
-    ensure!(answer.matches("`pre`.`z`").count() == 1 && !answer.contains("ghost table"), "{answer}");
+    let findings = answer.split("short_error").skip(1);
+    let n_about_keys = findings.filter(|finding| finding.contains("primary key")).count();
+    ensure!(n_about_keys == 1 && !answer.contains("ghost table"), "{answer}");
 
     let conflicting = bench.file("pre.yaml", &format!("{plain}is-sharding: false\nshard-mode: optimistic\n"))?;
     for command in ["check-task", "start-task"] {
