@@ -86,9 +86,11 @@ async fn mysql_is_not_locked_under_writes(source: Version) -> Result<()> {
         async || anyhow::Ok(n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?);
     let (n_before, is_done, mut conn) = (n_locks().await?, Cell::new(false), pair.source.session().await?);
     let write = async {
-        while !is_done.get() {
+        // The long pauses are moments without commits also on a machine whose round trips outlast the short ones.
+        let pauses = ["0.01"; 30].into_iter().chain(["0.5"]).cycle();
+        for seconds in pauses.take_while(|_| !is_done.get()) {
             conn.query_drop("INSERT INTO app.t VALUES (4)").await?;
-            conn.query_drop("DO SLEEP(0.01)").await?;
+            conn.query_drop(format!("DO SLEEP({seconds})")).await?;
         }
         anyhow::Ok(())
     };
