@@ -188,3 +188,27 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
     }
     Ok(())
 }
+
+/// The rows that were copied without a binlog have no position from which replication could update them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_task_keeps_one_view_if_the_binlog_is_enabled_meanwhile() -> Result<()> {
+    let (mut pair, schema) = (Pair::start(ServerKind::MariaDb).await?, "late");
+    pair.mode = "full";
+    pair.on_source(&[
+        "CREATE DATABASE late",
+        "CREATE TABLE late.t (id INT PRIMARY KEY) SELECT seq id, 0 n FROM late.seq_1_to_30000",
+    ])
+    .await?;
+    pair.source.restart_with(&["--skip-log-bin"]).await?;
+    let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
+    let first = pair.run(schema, 1, "threads: 1")?;
+    pair.until_copied(&first, schema, "t", 1).await?;
+    first.abort().await;
+    gate.open().await?;
+
+    pair.source.restart_with(&["--log-bin=mysql-bin"]).await?;
+    ensure!(pair.source.number("SELECT @@log_bin + 0").await? == 1);
+    let end = pair.run(schema, 2, "threads: 1")?.ended.await?;
+    ensure!(matches!(end, dm_subtask::end::UnitEnd::Finished), "{end:?}");
+    pair.same(schema, "t", "id, n").await
+}

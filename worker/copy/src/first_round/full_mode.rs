@@ -25,6 +25,10 @@ impl Round<'_> {
         if config.is_sharded() || self.list(&mut source.rows.connect().await?).await?.values().any(|it| !it.is_alone) {
             return Ok(Some("tables may be merged"));
         }
+        // The source's binlog may have been enabled since. It would serve an empty file name from its first file.
+        if ledger.has_copied_rows() && start.location.is_empty() {
+            return Ok(Some("rows were copied while the source had no binlog"));
+        }
         let is_newer = |row: &dm_fence::ChunkRow| {
             let read_at =
                 row.snapshot.clone().map(|location| SnapshotPosition { server: row.server.clone(), location });
