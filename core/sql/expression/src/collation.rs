@@ -95,9 +95,13 @@ impl Collation {
         };
         let ending = match name {
             None => default,
+            Some(name) if name.starts_with("uca1400") => name,
             Some(name) => name.split_once('_')?.1,
         };
-        let folded = FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{ending}"));
+        // MariaDB's default is a later version of the same algorithm. Its own lookup table cannot be used, because it
+        // omits the letters that take part in contractions (ADR 107).
+        let rules = if matches!(ending, "uca1400_ai_ci" | "uca1400_nopad_ai_ci") { "0900_ai_ci" } else { ending };
+        let folded = FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{rules}"));
         Some(Self {
             rule: if ending.ends_with("bin") {
                 CollationRule::Characters

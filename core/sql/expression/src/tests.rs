@@ -10,7 +10,8 @@ const EVENT: UnixMillis = UnixMillis(1_710_052_200_000);
 
 fn compile(text: &str) -> Result<Predicate, Error> {
     let sql = "CREATE TABLE t (n INT, s TEXT, c TEXT COLLATE utf8mb4_czech_ci, u TEXT COLLATE utf8mb4_0900_ai_ci, d DATE, \
-               ts TIMESTAMP, y YEAR, j JSON, p POINT) CHARSET=utf8mb4";
+               ts TIMESTAMP, y YEAR, j JSON, p POINT, m TEXT COLLATE utf8mb4_uca1400_ai_ci, \
+               mn TEXT COLLATE uca1400_nopad_ai_ci, ms TEXT COLLATE utf8mb4_uca1400_swedish_ai_ci) CHARSET=utf8mb4";
     Expression::parse(text)?.compile(&parse_create(sql, SqlMode::default()).unwrap().2)
 }
 
@@ -61,6 +62,19 @@ fn a_row_without_a_known_answer_gets_no_verdict() {
 }
 
 #[test]
+fn the_default_collation_of_mariadb_ignores_case_and_accents() {
+    for (text, value, wanted) in [
+        ("m = 'deleted'", "Déleted ", true),
+        ("mn = 'deleted'", "Déleted", true),
+        ("mn = 'deleted'", "deleted ", false),
+        ("m = 'deleted'", "deletedи", false),
+        ("m IN ('new', 'old') AND m LIKE 'o_d%' AND m REGEXP '^o' AND m > 'n'", "OLD", true),
+    ] {
+        assert_eq!(verdict(text, string(value)), Ok(wanted), "{text}: {value}");
+    }
+}
+
+#[test]
 fn what_is_not_understood_is_refused_with_its_place() {
     for (text, wanted) in [
         ("n = ", "expected a column, a value or a function, at character 5"),
@@ -76,6 +90,7 @@ fn what_is_not_understood_is_refused_with_its_place() {
         ("y IN (23, 24)", "four digits"),
         ("s < 'ä'", "the order of strings"),
         ("c = 'a'", "collation is not supported"),
+        ("ms = 'a'", "collation is not supported"),
         ("d > NOW() - 1", "cannot be used as a number"),
         ("p = 1", "only IS NULL"),
         ("j->'$**.a' = 1", "a JSON path"),
