@@ -9,6 +9,8 @@ use crate::error::Error;
 
 /// Bounds the recursion in parsing, compiling and evaluating.
 const MAX_DEPTH: usize = 48;
+/// Bounds the time and the memory for one row, which can double with each level of nesting. See [`cost`].
+const MAX_COST: usize = 1_000_000;
 
 /// Operators between two operands, weakest first. Longer ones stand before those with which they begin.
 const LEVELS: [&[&str]; 10] = [
@@ -45,6 +47,7 @@ pub(crate) struct SyntaxNode {
     pub(crate) at: usize,
     pub(crate) form: SyntaxKind,
     depth: usize,
+    cost: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -170,10 +173,11 @@ impl ExpressionParser<'_> {
     }
 
     fn operand(&mut self) -> Result<SyntaxNode, Error> {
-        let (at, expected) = (self.at(), self.error("expected a column, a value or a function"));
+        let (at, text) = (self.at(), self.text);
+        let expected = || Error::at(text, at, "expected a column, a value or a function");
         // MEMBER is no reserved word, so a column may have this name.
         let is_operator = self.operator().is_some_and(|(_, name)| name != "MEMBER");
-        let Some((token, rest)) = self.tokens.split_first() else { return Err(expected) };
+        let Some((token, rest)) = self.tokens.split_first() else { return Err(expected()) };
         self.tokens = rest;
         let raw = &self.text[token.span.start..token.span.end];
         let is_before_text = rest.first().is_some_and(|next| next.kind == TokenKind::Text);
@@ -200,9 +204,9 @@ impl ExpressionParser<'_> {
                 return self.call(at, name, arguments);
             }
             (TokenKind::Word, _) if !is_operator => SyntaxKind::Column(raw.to_owned()),
-            (TokenKind::Word | TokenKind::Symbol(_), _) => return Err(expected),
+            (TokenKind::Word | TokenKind::Symbol(_), _) => return Err(expected()),
         };
-        Ok(SyntaxNode { at, form, depth: 0 })
+        Ok(SyntaxNode { at, form, depth: 0, cost: 1 })
     }
 
     /// `CAST(value AS DECIMAL(5, 2))` becomes a call of `CAST AS DECIMAL` with three arguments.
@@ -241,7 +245,7 @@ impl ExpressionParser<'_> {
     /// A unit of time, as a string.
     fn unit(&mut self) -> Result<SyntaxNode, Error> {
         let at = self.at();
-        Ok(SyntaxNode { at, form: SyntaxKind::Text(self.word("expected a unit such as DAY")?), depth: 0 })
+        Ok(SyntaxNode { at, form: SyntaxKind::Text(self.word("expected a unit such as DAY")?), depth: 0, cost: 1 })
     }
 
     /// The next word, in upper case.
@@ -271,7 +275,11 @@ impl ExpressionParser<'_> {
         if depth > MAX_DEPTH {
             return Err(self.error("the expression is nested too deeply"));
         }
-        Ok(SyntaxNode { at, form: SyntaxKind::Call(name.to_owned(), arguments), depth })
+        let cost = cost(name, &arguments);
+        if cost > MAX_COST {
+            return Err(Error::at(self.text, at, "the expression needs too many steps for one row"));
+        }
+        Ok(SyntaxNode { at, form: SyntaxKind::Call(name.to_owned(), arguments), depth, cost })
     }
 
     /// If this word or these signs come next. Each sign is a token of its own.
@@ -297,6 +305,17 @@ impl ExpressionParser<'_> {
     fn error(&self, reason: &str) -> Error {
         Error::at(self.text, self.at(), reason)
     }
+}
+
+/// The number of nodes in a call. An argument counts as often as the function evaluates it, or multiplies its size.
+fn cost(function: &str, arguments: &[SyntaxNode]) -> usize {
+    let n_uses = |idx: usize| match function {
+        "IN" | "BETWEEN" | "JSON_EXTRACT" if idx == 0 => arguments.len() - 1,
+        "<=>" | "JSON_QUOTE" | "JSON_ARRAY" => 2,
+        _ => 1,
+    };
+    let costs = arguments.iter().enumerate().map(|(idx, argument)| argument.cost.saturating_mul(n_uses(idx)));
+    costs.fold(1, usize::saturating_add)
 }
 
 /// The value of a quoted string. `\%` and `\_` keep their backslash, which LIKE needs.

@@ -103,11 +103,16 @@ fn what_is_not_understood_is_refused_with_its_place() {
         ("gone = 1", "no column `gone`"),
         (&"(".repeat(10_000), "nested too deeply"),
         (&"n+".repeat(10_000), "nested too deeply"),
+        (&format!("n{}", " <=> n".repeat(40)), "too many steps"),
+        (&format!("n{}", " IN (2, 3)".repeat(40)), "too many steps"),
+        (&format!("{}j{} IS NULL", "JSON_EXTRACT(".repeat(30), ", '$', '$')".repeat(30)), "too many steps"),
+        (&format!("{}s{} IS NULL", "JSON_QUOTE(".repeat(30), ")".repeat(30)), "too many steps"),
     ] {
         let error = compile(text).expect_err(text).to_string();
         assert!(error.contains(wanted), "{text}: {error}");
     }
     compile(&format!("{} BINARY c < 'a' OR p IS NULL OR ts IS NULL", "n = 1 OR ".repeat(1000))).unwrap();
+    compile(&format!("j->>'$.tenant' IN ({}2)", "1, ".repeat(5000))).unwrap();
 }
 
 #[test]
