@@ -181,7 +181,12 @@ impl Collation {
     }
 
     pub(crate) fn is_same_character(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> bool {
-        a == b || Self { pads: false, ..self }.compare(a, b, fold).is_eq()
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b' ';
+        match (self.rule, a, b) {
+            // LIKE asks this for every character of a text, and folding allocates.
+            (CollationRule::Folded(_), &[a], &[b]) if is_plain(a) && is_plain(b) => a.eq_ignore_ascii_case(&b),
+            _ => a == b || Self { pads: false, ..self }.compare(a, b, fold).is_eq(),
+        }
     }
 
     /// The characters of a text, or the bytes of a binary string.

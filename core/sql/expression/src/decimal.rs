@@ -4,6 +4,9 @@ use std::cmp::Ordering;
 
 use num_bigint::{BigInt, Sign};
 
+/// Reading digits takes quadratic time, and a row may have millions of them. Every double and every DECIMAL is shorter.
+const MAX_TEXT_BYTES: usize = 1000;
+
 /// `digits` divided by 10 to the power of `scale`.
 #[derive(Debug, Clone)]
 pub struct Decimal {
@@ -18,11 +21,11 @@ impl From<i128> for Decimal {
 }
 
 impl Decimal {
-    /// Reads `-12.50`.
+    /// Reads `-12.50`. `None` also for a text of more than 1,000 bytes.
     pub fn parse(text: &str) -> Option<Self> {
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         let mut digits = whole.strip_prefix(['-', '+']).unwrap_or(whole).bytes().chain(fraction.bytes());
-        if !digits.all(|byte| byte.is_ascii_digit()) {
+        if text.len() > MAX_TEXT_BYTES || !digits.all(|byte| byte.is_ascii_digit()) {
             return None;
         }
         Some(Self { digits: format!("{whole}{fraction}").parse().ok()?, scale: fraction.len().try_into().ok()? })

@@ -7,15 +7,60 @@ pub(crate) mod path;
 
 use std::cmp::Ordering;
 
-use serde_json::{Number, Value};
+use serde_json::{Deserializer, Map, Number, Value};
 
 use crate::decimal::{Decimal, leading_number};
 
+/// Bounds the recursion. Servers store at most 100 levels.
+const MAX_DEPTH: usize = 128;
+
 /// `None` if the text is not JSON. Keys are sorted, and the last one of equal keys wins.
-pub(crate) fn parse(text: &[u8]) -> Option<Value> {
-    let mut document: Value = serde_json::from_slice(text).ok()?;
+pub(crate) fn parse(mut text: &[u8]) -> Option<Value> {
+    let mut document = read_value(&mut text, 0)?;
     document.sort_all_objects();
-    Some(document)
+    skip_space(text).is_empty().then_some(document)
+}
+
+/// `serde_json` reads only the scalars, because it would take an object with the key `$serde_json::private::Number` for a
+/// number. Whoever can write a row could then change its verdict, or pause the subtask.
+fn read_value(text: &mut &[u8], depth: usize) -> Option<Value> {
+    if depth > MAX_DEPTH {
+        return None;
+    }
+    if take(text, b'[') {
+        let mut elements = Vec::new();
+        while !take(text, b']') {
+            (elements.is_empty() || take(text, b',')).then_some(())?;
+            elements.push(read_value(text, depth + 1)?);
+        }
+        return Some(Value::Array(elements));
+    }
+    if take(text, b'{') {
+        let mut members = Map::new();
+        while !take(text, b'}') {
+            (members.is_empty() || take(text, b',')).then_some(())?;
+            let Value::String(key) = read_value(text, depth + 1)? else { return None };
+            take(text, b':').then_some(())?;
+            members.insert(key, read_value(text, depth + 1)?);
+        }
+        return Some(Value::Object(members));
+    }
+    let rest = skip_space(text);
+    let mut scalars = Deserializer::from_slice(rest).into_iter::<Value>();
+    let scalar = scalars.next()?.ok()?;
+    *text = rest.get(scalars.byte_offset()..)?;
+    Some(scalar)
+}
+
+/// Consumes this sign, if it comes next.
+fn take(text: &mut &[u8], sign: u8) -> bool {
+    let Some(rest) = skip_space(text).strip_prefix(&[sign]) else { return false };
+    *text = rest;
+    true
+}
+
+fn skip_space(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| matches!(**byte, b' ' | b'\t' | b'\n' | b'\r')).count()..]
 }
 
 /// The text that a server returns for the value.

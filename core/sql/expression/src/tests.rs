@@ -3,7 +3,7 @@
 use dm_ddl::{SqlMode, fold::Fold, table::parse_create};
 use dm_model::{Flavor, UnixMillis};
 
-use crate::{Error, Expression, FOLDED_COLLATIONS, Predicate, SqlValue, TimeZone, Undecidable};
+use crate::{Decimal, Error, Expression, FOLDED_COLLATIONS, Predicate, SqlValue, TimeZone, Undecidable};
 
 /// 2024-03-10 06:30:00 UTC. Half an hour later, the clocks in New York go from 02:00 to 03:00.
 const EVENT: UnixMillis = UnixMillis(1_710_052_200_000);
@@ -72,6 +72,30 @@ fn the_default_collation_of_mariadb_ignores_case_and_accents() {
     ] {
         assert_eq!(verdict(text, string(value)), Ok(wanted), "{text}: {value}");
     }
+}
+
+#[test]
+fn json_is_read_strictly_and_no_key_is_special() {
+    let reserved = r#" {"$serde_json::private::Number": "x", "a" : [1,-2.5e1 ,true, null,{ },[], "]"], "b":0} "#;
+    let text = r#"s->'$.a' = CAST('[1, -25, true, null, {}, [], "]"]' AS JSON) AND JSON_LENGTH(s) = 3"#;
+    assert_eq!(verdict(text, string(reserved)), Ok(true));
+    let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
+    assert_eq!(verdict("JSON_DEPTH(s) = 100", string(&nested(100))), Ok(true));
+    let too_deep = nested(100_000);
+    for invalid in
+        ["", "[", "[1,]", "[,1]", "[1 2]", "[1}", "{1: 2}", r#"{"a" 1}"#, r#"{"a": 1,}"#, "1 2", "01", &too_deep]
+    {
+        assert_eq!(verdict("JSON_VALID(s)", string(invalid)), Ok(false), "{invalid:.20}");
+    }
+}
+
+#[test]
+fn a_very_long_number_keeps_its_magnitude() {
+    let (zeros, nines) = ("0".repeat(2000), "9".repeat(2000));
+    assert_eq!(verdict("CAST(s AS SIGNED) = -7", string(&format!("-{zeros}7.9"))), Ok(true));
+    assert_eq!(verdict("CAST(s AS DECIMAL(5, 2)) = 1.5", string(&format!("1.5{zeros}"))), Ok(true));
+    assert!(verdict("CAST(s AS SIGNED) = 0", string(&nines)).is_err());
+    assert!(Decimal::parse(&nines).is_none());
 }
 
 #[test]

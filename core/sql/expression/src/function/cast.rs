@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     date_time::{DateTime, Precision},
-    decimal::{Decimal, numeric_prefix},
+    decimal::{Decimal, leading_number, numeric_prefix},
     error::{ARGUMENTS, Checked},
     json,
     term::{SqlValue, Term, Type},
@@ -30,15 +30,16 @@ pub(super) fn integer(terms: &[Term], range: RangeInclusive<i128>) -> Checked<Te
 /// A string is cut at its decimal point, a DECIMAL is rounded away from zero, and a double to the even integer.
 fn to_integer(value: &SqlValue) -> Option<Decimal> {
     let of_text = |text: &[u8]| {
-        numeric_prefix(text).split(['.', 'e', 'E']).next().and_then(Decimal::parse).unwrap_or_else(|| Decimal::from(0))
+        let whole = numeric_prefix(text).split(['.', 'e', 'E']).next()?;
+        Decimal::parse(whole).or_else(|| Decimal::of_f64(leading_number(whole.as_bytes())))
     };
     let rounded = || Decimal::of_f64(value.to_f64()?.round_ties_even());
     match value {
         SqlValue::Exact(number) => Some(number.round(0)),
         SqlValue::Dual { number, .. } => Some(i128::from(*number).into()),
-        SqlValue::String(text) => Some(of_text(text)),
+        SqlValue::String(text) => of_text(text),
         SqlValue::Json(document) => match document.as_ref() {
-            Value::String(text) => Some(of_text(text.as_bytes())),
+            Value::String(text) => of_text(text.as_bytes()),
             Value::Number(number) => json::integer(number).map(Decimal::from).or_else(rounded),
             _ => rounded(),
         },
