@@ -1,6 +1,13 @@
 //! Output of the process. It is no error when the reader is gone (`dmctl … | head`).
 
-use std::io::{self, Write};
+use std::{
+    fs::File,
+    io::{self, Write},
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::fs::MetadataExt,
+    },
+};
 
 /// To standard output.
 pub(crate) fn print(text: &str) {
@@ -17,6 +24,19 @@ pub(crate) fn line(text: &str) {
 /// To standard error.
 pub(crate) fn complain(text: &str) {
     let _gone = write(io::stderr().lock(), text);
+}
+
+/// Whether standard error goes where standard output goes, as after `2>&1`.
+pub(crate) fn is_merged() -> bool {
+    is_same_file(io::stdout().as_fd(), io::stderr().as_fd())
+}
+
+fn is_same_file(a: BorrowedFd<'_>, b: BorrowedFd<'_>) -> bool {
+    let identity = |descriptor: BorrowedFd<'_>| {
+        let metadata = File::from(descriptor.try_clone_to_owned().ok()?).metadata().ok()?;
+        Some((metadata.dev(), metadata.ino()))
+    };
+    identity(a).is_some_and(|own| identity(b) == Some(own))
 }
 
 fn write(mut to: impl Write, text: &str) -> io::Result<()> {
@@ -38,6 +58,13 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn a_duplicated_pipe_is_the_same_file() {
+        let ((_, pipe), (_, other)) = (io::pipe().unwrap(), io::pipe().unwrap());
+        assert!(is_same_file(pipe.as_fd(), pipe.try_clone().unwrap().as_fd()));
+        assert!(!is_same_file(pipe.as_fd(), other.as_fd()));
     }
 
     #[test]

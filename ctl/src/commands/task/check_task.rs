@@ -46,7 +46,7 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
 }
 
 /// Waits for a request that runs the precheck, and shows on standard error how far it has come: on a terminal as a bar, and
-/// otherwise in lines.
+/// otherwise in lines. The lines are omitted if they would precede the JSON, which a script could then not parse.
 pub(crate) async fn with_progress<T>(
     master: MasterClient<TokenChannel>,
     file: &str,
@@ -60,7 +60,7 @@ pub(crate) async fn with_progress<T>(
         if is_terminal {
             bar.set_length(known_steps);
             bar.set_position(finished_steps);
-        } else if Instant::now() >= next_line {
+        } else if Instant::now() >= next_line && !out::is_merged() {
             out::complain(&format!("precheck: step {finished_steps} of {known_steps}\n"));
             next_line = Instant::now() + LINE_PERIOD;
         }
