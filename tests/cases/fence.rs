@@ -348,6 +348,18 @@ async fn of_two_first_owners_the_later_epoch_wins(kind: ServerKind) -> Result<()
     Ok(())
 }
 
+async fn many_new_subtasks_take_an_empty_target_over_at_once(kind: ServerKind) -> Result<()> {
+    let bench = Bench::start(kind).await?;
+    bench.own(1).await?;
+    let take = async |task_idx: u32| {
+        let mut target = bench.target(1);
+        target.subtask.task = TaskName::parse(&format!("tenant-{task_idx:02}"))?;
+        anyhow::Ok(take_over(&target, OPTIONS).await?.taken.rows.len())
+    };
+    assert_eq!(futures::future::try_join_all((0..32).map(take)).await?, [2; 32]);
+    Ok(())
+}
+
 async fn rows_behind_a_failed_fence_in_one_packet_are_not_committed(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut old = bench.own(1).await?;
@@ -581,6 +593,7 @@ on_both_servers!(
     a_plain_read_of_the_epoch_lets_a_stale_write_through,
     a_lost_commit_is_resolved_both_ways,
     of_two_first_owners_the_later_epoch_wins,
+    many_new_subtasks_take_an_empty_target_over_at_once,
     rows_behind_a_failed_fence_in_one_packet_are_not_committed,
     a_refused_statement_is_named_and_nothing_of_its_batch_stays,
     a_transaction_may_take_longer_than_an_answer,

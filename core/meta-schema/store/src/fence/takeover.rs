@@ -24,6 +24,10 @@ use super::{
 };
 use crate::{error::StoreError, fail_point};
 
+/// New subtasks with neighbouring names lock the same gap of the progress table in InnoDB, so their INSERTs deadlock.
+/// A victim that locked the gap again at once would keep the survivor's INSERT waiting, and be the next victim.
+const CONFLICT_PAUSES: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
+
 /// The state after a successful takeover, as appliers need it.
 #[derive(Debug)]
 pub struct TakeoverReport {
@@ -66,8 +70,12 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         slicing: options.slicing,
         from_foreign_cluster: options.from_foreign_cluster,
     });
+    let (mut pauses, mut has_conflicted) = (CONFLICT_PAUSES, false);
     loop {
         let step = takeover.step();
+        if step == TakeoverStep::LockRows && std::mem::take(&mut has_conflicted) {
+            tokio::time::sleep(pauses.after_failure()).await;
+        }
         let point = point(&step);
         tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, step = point, "takeover");
         let answer = match step {
@@ -84,6 +92,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
             step => run.execute(step).await?,
         };
         fail_point::pass(point);
+        has_conflicted |= answer == TakeoverAnswer::Conflict;
         takeover.answer(answer);
     }
 }
