@@ -61,9 +61,8 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
     report.step("rolling restart", restarted);
 
     report.count("streams broken as silent", Limit::max(0.0), fleet.cluster.log_lines_with("silent for").len());
-    if let Some(n_different) = report.step("compare the rows", probe::n_different_tasks(fleet).await) {
-        report.count("tasks whose rows differ at the end", Limit::max(0.0), n_different);
-    }
+    let compared = probe::burst_and_compare(fleet, report).await;
+    report.step("a burst, and the comparison of the rows", compared);
     Ok(())
 }
 

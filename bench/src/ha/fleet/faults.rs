@@ -23,7 +23,8 @@ use crate::ha::{
 
 const N_LEADER_SAMPLES: usize = 5;
 const NEXT_ROW_GATE: Limit = Limit::max(10_000.0);
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+/// The grace period that the manual asks for.
+const STOP_LIMIT: Duration = Duration::from_secs(75);
 /// The operator's pause between two commands.
 const COMMAND_PAUSE: Duration = Duration::from_millis(50);
 

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
@@ -13,13 +14,18 @@ use anyhow::{Context, Result};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
-use super::deployment::{Fleet, Task};
-use crate::ha::deployment::RECOVERY_LIMIT;
+use super::{
+    deployment::{Fleet, Task},
+    report::Report,
+};
+use crate::ha::{deployment::RECOVERY_LIMIT, samples::Limit};
 
 /// The pause between two queries for missing rows, each of which may open hundreds of tables.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The pause between two rows of a canary. A stall may be longer than measured by this much.
 const CANARY_PAUSE: Duration = Duration::from_millis(250);
+/// How long the rows may take that are written to all tasks at once.
+const BURST_LIMIT: Duration = Duration::from_secs(300);
 
 /// Shared by all probes, because two may write to the same table. Every table begins with the row 1.
 static NEXT_ROW_ID: AtomicU64 = AtomicU64::new(2);
@@ -65,16 +71,21 @@ impl Probe {
     /// Waits for the missing rows, and returns the longest delay of each task. A row that has not arrived within
     /// [`RECOVERY_LIMIT`] counts with the time until then.
     pub(super) async fn finish(mut self) -> Result<Vec<Duration>> {
-        let begun = Instant::now();
-        while !self.missing.is_empty() && begun.elapsed() < RECOVERY_LIMIT {
-            sleep(POLL_PAUSE).await;
-            self.poll().await?;
-        }
+        self.wait(RECOVERY_LIMIT).await?;
         for conn in self.sources {
             conn.disconnect().await?;
         }
         self.target.disconnect().await?;
         Ok(self.delays.into_values().collect())
+    }
+
+    async fn wait(&mut self, limit: Duration) -> Result<()> {
+        let begun = Instant::now();
+        while !self.missing.is_empty() && begun.elapsed() < limit {
+            sleep(POLL_PAUSE).await;
+            self.poll().await?;
+        }
+        Ok(())
     }
 
     async fn poll(&mut self) -> Result<()> {
@@ -127,11 +138,26 @@ impl Canaries {
     }
 }
 
-/// Writes a last row for every task, waits for it, and counts the tasks whose source and target differ.
-pub(super) async fn n_different_tasks(fleet: &Fleet) -> Result<usize> {
+/// Writes a last row for all tasks at once. Then compares source and target of each task whose row has arrived.
+pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> {
+    let n_expired = || fleet.cluster.log_lines_with("session expired, ending its subtasks").len();
+    let (n_expired_before, term_before) = (n_expired(), fleet.term().await?);
     let mut probe = Probe::connect(fleet).await?;
     probe.write(&fleet.tasks, Instant::now()).await?;
-    probe.finish().await?;
+    probe.wait(BURST_LIMIT).await?;
+    let late = mem::take(&mut probe.missing);
+    report.times("burst: until the row of each task has arrived", Limit::NONE, &probe.finish().await?);
+    report.count("burst: tasks whose row has not arrived", Limit::max(0.0), late.len());
+    report.count("burst: sessions that expired", Limit::max(0.0), n_expired().saturating_sub(n_expired_before));
+    if let Some(term) = report.step("burst: read the term", fleet.term().await) {
+        report.count("burst: elections (Raft terms)", Limit::NONE, term.saturating_sub(term_before));
+    }
+    let n_different = different_tasks(fleet).await?.iter().filter(|task| !late.contains_key(*task)).count();
+    report.count("tasks whose rows differ at the end", Limit::max(0.0), n_different);
+    Ok(())
+}
+
+async fn different_tasks(fleet: &Fleet) -> Result<BTreeSet<String>> {
     let mut different = BTreeSet::new();
     for (server_idx, source) in fleet.sources.iter().enumerate() {
         let tasks = fleet.tasks.iter().filter(|task| task.server_idx == server_idx);
@@ -140,7 +166,7 @@ pub(super) async fn n_different_tasks(fleet: &Fleet) -> Result<usize> {
             (rows(source.root().await?, &sql).await?, rows(fleet.target.root().await?, &sql).await?);
         different.extend(written.symmetric_difference(&arrived).map(|(task, _)| task.clone()));
     }
-    Ok(different.len())
+    Ok(different)
 }
 
 async fn rows(mut conn: Conn, sql: &str) -> Result<BTreeSet<(String, u64)>> {
