@@ -100,7 +100,8 @@ impl Ownership {
             context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
             Ok::<_, EarlyEnd>((supported, takeover))
         });
-        let (supported, mut takeover) = context.start_turn.begin(steps).await?;
+        let address = format!("{}:{}", config.target.host, config.target.port);
+        let (supported, mut takeover) = context.start_turn.begin(&address, steps).await?;
         let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
         let translator = Arc::new(translator.with_binary_columns(&config.binary_columns));
         let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
@@ -180,7 +181,7 @@ async fn inspect_target(target: &FenceTarget, context: &UnitContext, begun: Inst
         match asked.await {
             Ok(present) => break present,
             Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
-                context.start_turn.end();
+                context.start_turn.let_other_targets_pass();
                 tokio::time::sleep(pauses.after_failure()).await;
             }
             Err(error) => return Err(error.into()),

@@ -1,9 +1,13 @@
 //! Limits the number of subtasks that a worker starts at once (ADR 92).
 //!
 //! A start takes many round trips. Hundreds at once would share the processors until logins time out and running
-//! subtasks stall. A turn protects no data, so it simply ends when its start waits for something else or takes too long.
+//! subtasks stall. A turn protects no data, so it simply ends when it takes too long.
+//!
+//! A turn consists of two permits. A start whose target is silent gives the worker's permit up, because the target may
+//! be unreachable. It keeps the target's permit, because the target may just as well be overloaded.
 
 use std::{
+    collections::BTreeMap,
     future::poll_fn,
     num::NonZero,
     pin::pin,
@@ -22,15 +26,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// A start mostly waits for round trips, and only starts that overlap share their listing of the source's tables.
 const TURNS_PER_CORE: usize = 8;
-/// A server that takes this long for one answer is unreachable, or waits for a lock.
+/// A server that takes this long for one answer is unreachable or overloaded, or waits for a lock.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 /// This must exceed a start on a busy machine. Otherwise turns would be handed out faster than starts end.
-const TURN_LIMIT: Duration = Duration::from_secs(10);
+const TURN_LIMIT: Duration = Duration::from_secs(30);
+
+/// The task that holds a permit until [`TURN_LIMIT`].
+type Held = Mutex<Option<AbortOnDropHandle<()>>>;
 
 /// Hands out turns in the order of arrival. Cheap to clone; all clones are the same queue.
 #[derive(Debug, Clone)]
 pub struct StartQueue {
+    n_turns: usize,
     turns: Arc<Semaphore>,
+    /// By address. Each target has as many permits as the worker.
+    targets: Arc<Mutex<BTreeMap<String, Arc<Semaphore>>>>,
     silence_limit: Duration,
     turn_limit: Duration,
 }
@@ -39,31 +49,44 @@ pub struct StartQueue {
 #[derive(Debug, Clone, Default)]
 pub struct StartTurn {
     queue: StartQueue,
-    /// The task that holds the permit until [`TURN_LIMIT`].
-    held: Arc<Mutex<Option<AbortOnDropHandle<()>>>>,
+    of_target: Arc<Held>,
+    of_worker: Arc<Held>,
 }
 
 impl Default for StartQueue {
     fn default() -> Self {
         let n_cores = thread::available_parallelism().map_or(1, NonZero::get);
-        let turns = Arc::new(Semaphore::new(n_cores * TURNS_PER_CORE));
-        Self { turns, silence_limit: SILENCE_LIMIT, turn_limit: TURN_LIMIT }
+        Self::new(n_cores * TURNS_PER_CORE, SILENCE_LIMIT, TURN_LIMIT)
+    }
+}
+
+impl StartQueue {
+    fn new(n_turns: usize, silence_limit: Duration, turn_limit: Duration) -> Self {
+        Self { n_turns, turns: Arc::new(Semaphore::new(n_turns)), targets: Arc::default(), silence_limit, turn_limit }
+    }
+
+    fn turns_of(&self, target: &str) -> Arc<Semaphore> {
+        let mut targets = lock(&self.targets);
+        // Every permit and every waiter has a reference.
+        targets.retain(|_, turns| Arc::strong_count(turns) > 1);
+        Arc::clone(targets.entry(target.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(self.n_turns))))
     }
 }
 
 impl StartTurn {
     /// A turn that is not held yet.
     pub fn new(queue: &StartQueue) -> Self {
-        Self { queue: queue.clone(), held: Arc::default() }
+        Self { queue: queue.clone(), of_target: Arc::default(), of_worker: Arc::default() }
     }
 
-    /// Waits for the turn, and runs the first steps of a start. If nothing wakes `steps` for a second, another start
-    /// gets the turn meanwhile. After a success the turn is held until [`end`](Self::end), for at most ten seconds.
+    /// Waits for the turn, and runs the first steps of a start. If nothing wakes `steps` for a second, a start for
+    /// another `target` may pass. After a success the turn is held until [`end`](Self::end), for at most 30 seconds.
     ///
     /// # Errors
     /// Those of `steps`.
-    pub(crate) async fn begin<T, E>(&self, steps: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        self.take().await;
+    pub(crate) async fn begin<T, E>(&self, target: &str, steps: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        self.take(&self.of_target, self.queue.turns_of(target)).await;
+        self.take(&self.of_worker, Arc::clone(&self.queue.turns)).await;
         let woken = Notify::new();
         let mut steps = pin!(steps);
         // The set polls `steps` only after their own wake-ups, and not after every one of the surrounding task.
@@ -77,37 +100,44 @@ impl StartTurn {
             biased;
             result = watched.select_next_some() => result,
             () = silence => {
-                self.end();
+                self.let_other_targets_pass();
                 watched.select_next_some().await
             }
         };
         let output = result?;
-        self.take().await;
+        self.take(&self.of_worker, Arc::clone(&self.queue.turns)).await;
         Ok(output)
     }
 
     /// Lets the next start begin. It does nothing if the turn is not held.
     pub fn end(&self) {
-        *self.held() = None;
+        *lock(&self.of_worker) = None;
+        *lock(&self.of_target) = None;
     }
 
-    async fn take(&self) {
-        if self.held().is_some() {
+    /// Gives the worker's permit up, and keeps the target's.
+    pub(crate) fn let_other_targets_pass(&self) {
+        *lock(&self.of_worker) = None;
+    }
+
+    /// Takes a permit of `turns`, unless `held` has had one since it was last given up.
+    async fn take(&self, held: &Held, turns: Arc<Semaphore>) {
+        if lock(held).is_some() {
             return;
         }
         // the semaphore is never closed
-        let Ok(permit) = Arc::clone(&self.queue.turns).acquire_owned().await else { return };
+        let Ok(permit) = turns.acquire_owned().await else { return };
         let limit = self.queue.turn_limit;
         let hold = Tasks::new().spawn("start-turn", async move {
             sleep(limit).await;
             drop(permit);
         });
-        *self.held() = Some(AbortOnDropHandle::new(hold));
+        *lock(held) = Some(AbortOnDropHandle::new(hold));
     }
+}
 
-    fn held(&self) -> MutexGuard<'_, Option<AbortOnDropHandle<()>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -125,7 +155,7 @@ mod tests {
 
     /// Two starts in a queue with one turn.
     fn rivals(silence_limit: Duration, turn_limit: Duration) -> [StartTurn; 2] {
-        let queue = StartQueue { turns: Arc::new(Semaphore::new(1)), silence_limit, turn_limit };
+        let queue = StartQueue::new(1, silence_limit, turn_limit);
         [StartTurn::new(&queue), StartTurn::new(&queue)]
     }
 
@@ -137,23 +167,23 @@ mod tests {
     #[tokio::test]
     async fn a_start_waits_until_an_earlier_one_ends_its_turn() {
         let [first, second] = rivals(NEVER, NEVER);
-        first.begin(ready(DONE)).await.unwrap();
+        first.begin("a", ready(DONE)).await.unwrap();
         yield_now().await;
-        let mut waiting = pin!(second.begin(ready(DONE)));
+        let mut waiting = pin!(second.begin("b", ready(DONE)));
         assert!(poll!(&mut waiting).is_pending());
         first.end();
         assert!(passes(waiting).await);
     }
 
     #[tokio::test]
-    async fn a_blocked_start_lets_the_next_one_pass_and_queues_again() {
+    async fn a_blocked_start_lets_one_for_another_target_pass_and_queues_again() {
         let [first, second] = rivals(SOON, NEVER);
         let (unlock, lock) = oneshot::channel::<()>();
-        let mut blocked = pin!(first.begin(lock));
+        let mut blocked = pin!(first.begin("a", lock));
         tokio::select! {
             biased;
             _ = &mut blocked => panic!("the lock is still held"),
-            has_passed = passes(second.begin(ready(DONE))) => assert!(has_passed),
+            has_passed = passes(second.begin("b", ready(DONE))) => assert!(has_passed),
         }
         unlock.send(()).unwrap();
         assert!(poll!(&mut blocked).is_pending());
@@ -162,9 +192,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_start_whose_target_is_silent_still_holds_up_the_next_one_for_that_target() {
+        let [first, second] = rivals(NEVER, NEVER);
+        first.begin("a", ready(DONE)).await.unwrap();
+        first.let_other_targets_pass();
+        let other = StartTurn::new(&first.queue);
+        assert!(passes(other.begin("b", ready(DONE))).await);
+        other.end();
+        while first.queue.turns.available_permits() == 0 {
+            yield_now().await;
+        }
+        let mut waiting = pin!(second.begin("a", ready(DONE)));
+        assert!(poll!(&mut waiting).is_pending());
+        first.end();
+        assert!(passes(waiting).await);
+    }
+
+    #[tokio::test]
     async fn a_turn_that_nobody_ends_expires() {
         let [first, second] = rivals(NEVER, SOON);
-        first.begin(ready(DONE)).await.unwrap();
-        assert!(passes(second.begin(ready(DONE))).await);
+        first.begin("a", ready(DONE)).await.unwrap();
+        assert!(passes(second.begin("b", ready(DONE))).await);
     }
 }
