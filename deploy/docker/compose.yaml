@@ -5,8 +5,8 @@ name: dm
 x-member: &member
   build: {context: ../.., dockerfile: deploy/docker/Dockerfile}
   restart: unless-stopped
-  # A process needs up to ten seconds to finish its transactions.
-  stop_grace_period: 12s
+  # A process needs up to ten seconds to finish its transactions. A worker with many sources first hands them over, for up to 60 s.
+  stop_grace_period: 75s
   environment:
     DM_MASTER_ADDR: master1:8261,master2:8261,master3:8261
 

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::{metrics::ProcessMetrics, session, session::WorkerIdentity, supervisor};
+use crate::{metrics::ProcessMetrics, priority, session, session::WorkerIdentity, signals, supervisor};
 
 /// Runs a worker until shutdown is requested.
 ///
@@ -88,7 +88,10 @@ fn log_options(config: &ResolvedWorker) -> telemetry::LogOptions {
 }
 
 async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<SecretKey>) -> Result<()> {
-    let shutdown = Shutdown::on_signals().context("listen to signals")?;
+    let handed_over = CancellationToken::new();
+    let shutdown = signals::listen(handed_over.clone()).context("listen to signals")?;
+    // Subtasks replicate during the hand-over, so the API and the metrics are served until its end.
+    let serving = Shutdown { drain: handed_over.clone(), kill: shutdown.kill.clone() };
     // The lease depends only on these threads, which drive the session's connection and timers, and on the main thread,
     // which polls the session and runs no task.
     let session_threads = Threads::start("session", 1).context("start the session's thread")?;
@@ -125,7 +128,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         &token,
         session.desired(),
         proxies.clone(),
-        shutdown.drain.clone(),
+        serving.drain.clone(),
     );
     let ((locks, requests), leader) = (LockClient::channel(), session.leader());
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
@@ -143,7 +146,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     let monitoring = serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), readiness));
     let status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, monitoring.clone()));
     let routes = api.merge(proxies.keep_out_of(monitoring)).fallback(serve::no_such_path);
-    let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
+    let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, serving));
     let drained = CancellationToken::new();
     let asking = tasks
         .spawn("lock-client", drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop));
@@ -152,9 +155,12 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         async move {
             // The guard signals `drained` even if the supervisor panics.
             let _drained = drained.drop_guard();
-            supervisor.run(shutdown).await;
+            supervisor.run(shutdown, handed_over).await;
         }
     });
+    // The main runtime has its threads already, and only they start those of subtasks. So no subtask inherits this.
+    session_threads.handle().spawn(async { priority::raise() }).await.context("raise the session's priority")?;
+    priority::raise();
     // The session closes only after all subtasks have ended, so that the leader does not reassign one that this worker
     // still writes.
     let ended = session_threads.host(session.run(drained, shutdown.clone())).await;

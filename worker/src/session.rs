@@ -426,6 +426,7 @@ impl SessionService {
             if let Some(desired) = desired {
                 desired.end_all();
                 desired.ending = BTreeSet::new();
+                desired.session_id = 0;
             }
         });
     }
@@ -565,6 +566,7 @@ impl SessionService {
         }
         let next = Assignments {
             revision: wire.revision,
+            session_id: self.session_id,
             cluster_id,
             secret_key: self.secret_key.clone(),
             subtasks,

@@ -15,6 +15,7 @@ mod workaround;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::Arc,
     time::Duration,
 };
@@ -26,6 +27,7 @@ use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use self::{
@@ -40,10 +42,13 @@ use crate::{
 
 /// Other workers take over so few sources without a queue, so a worker that shuts down ends them all at once.
 const FEW_SOURCES: usize = 8;
-/// A hand-over may take this long for each source. Nobody may be there to take them, as when a whole cluster stops.
-const HAND_OVER_PER_SOURCE: Duration = Duration::from_millis(100);
-/// This leaves the remaining subtasks 3 s of [`dm_runtime::shutdown::DRAIN_LIMIT`].
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
+/// A hand-over ends if no source has moved for this long, multiplied by the number of sources. Nobody may be there to
+/// take them, as when a whole cluster stops.
+const PATIENCE_PER_SOURCE: Duration = Duration::from_millis(100);
+/// This must exceed the 5 s for which the leader waits for a slow receiver before it moves further sources.
+const MAX_PATIENCE: Duration = Duration::from_secs(7);
+/// The grace periods in `deploy/` must exceed the sum of this and [`dm_runtime::shutdown::DRAIN_LIMIT`].
+const HAND_OVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// The supervisor service.
 #[derive(Debug)]
@@ -56,6 +61,8 @@ pub struct SupervisorService {
     locks: LockClient,
     relays: Relays,
     queues: StartQueues,
+    /// That of the assignments which were acted on last.
+    session_id: u64,
     running: BTreeMap<SubtaskId, RunningSubtask>,
     ended_tx: mpsc::UnboundedSender<SubtaskId>,
     ended_rx: mpsc::UnboundedReceiver<SubtaskId>,
@@ -80,11 +87,24 @@ impl SupervisorService {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
         let (queues, running) = (StartQueues::default(), BTreeMap::new());
-        Self { desired, board, metrics, tasks, acted, locks, relays, queues, running, ended_tx, ended_rx }
+        Self {
+            desired,
+            board,
+            metrics,
+            tasks,
+            acted,
+            locks,
+            relays,
+            queues,
+            session_id: 0,
+            running,
+            ended_tx,
+            ended_rx,
+        }
     }
 
-    /// Runs until drained or killed.
-    pub async fn run(mut self, shutdown: Shutdown) {
+    /// Runs until drained or killed. It cancels `handed_over` when it begins to end the remaining subtasks.
+    pub async fn run(mut self, shutdown: Shutdown, handed_over: CancellationToken) {
         tokio::select! {
             biased;
             () = shutdown.kill.cancelled() => {}
@@ -92,6 +112,7 @@ impl SupervisorService {
             () = async { while self.step().await {} } => {}
         }
         shutdown.kill.run_until_cancelled(self.hand_over()).await;
+        handed_over.cancel();
         // nothing begins any more from here on
         self.acted.leaving();
         for running in self.running.values() {
@@ -140,11 +161,25 @@ impl SupervisorService {
         }
         info!(n_sources, "handing the sources over");
         self.acted.hand_over();
-        let limit = HAND_OVER_LIMIT.min(HAND_OVER_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
-        let follow = async { while self.n_sources() > FEW_SOURCES && self.step().await {} };
-        if timeout(limit, follow).await.is_err() {
+        let patience = MAX_PATIENCE.min(PATIENCE_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
+        let follow = async {
+            while self.n_sources() > FEW_SOURCES && timeout(patience, self.lose_source()).await == Ok(true) {}
+        };
+        let _overdue = timeout(HAND_OVER_LIMIT, follow).await;
+        if self.n_sources() > FEW_SOURCES {
             info!(n_sources = self.n_sources(), "ending the sources that no other worker has taken yet");
         }
+    }
+
+    /// Follows the assignments until fewer sources run than now. False if the session has ended. Cancel safe.
+    async fn lose_source(&mut self) -> bool {
+        let n_before = self.n_sources();
+        while self.n_sources() >= n_before {
+            if !self.step().await {
+                return false;
+            }
+        }
+        true
     }
 
     fn n_sources(&self) -> usize {
@@ -173,6 +208,13 @@ impl SupervisorService {
             .collect();
         for step in plan::plan(&have, &want) {
             self.act(step, &desired);
+        }
+        // The subtasks of an expired session have successors, whose takeovers fence whatever is in flight. A drain would
+        // only add logins and writes to the overload that may have made the session expire.
+        if mem::replace(&mut self.session_id, desired.session_id) != desired.session_id {
+            for running in self.running.values().filter(|running| running.have.ending) {
+                running.mailbox.kill();
+            }
         }
         // a subtask that has ended is reported only while the leader waits for it
         self.board.keep(|id, epoch| self.running.contains_key(id) || desired.is_ours(id, epoch));
@@ -278,6 +320,7 @@ mod tests {
             ["a", "b"].map(|source| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap()));
         let mut wanted = Assignments {
             revision: 1,
+            session_id: 1,
             cluster_id: ClusterId("c".into()),
             secret_key: PasswordKey::None,
             subtasks: [&waited_for, &revoked].map(|id| (id.clone(), assignment())).into(),
@@ -286,7 +329,7 @@ mod tests {
             relays: Vec::new(),
         };
         desired.send_replace(Some(wanted.clone()));
-        let running = tokio::spawn(service.run(shutdown.clone()));
+        let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
         while acted.revision() != 1 {
             acted.news().await;
         }
@@ -328,6 +371,7 @@ mod tests {
         let id = |idx| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(format!("s{idx}")).unwrap());
         let wanted = |revision, n_sources: usize| Assignments {
             revision,
+            session_id: 1,
             cluster_id: ClusterId("c".into()),
             secret_key: PasswordKey::None,
             subtasks: (0..n_sources).map(|idx| (id(idx), assignment())).collect(),
@@ -336,7 +380,7 @@ mod tests {
             relays: Vec::new(),
         };
         desired.send_replace(Some(wanted(1, 60)));
-        let running = tokio::spawn(service.run(shutdown.clone()));
+        let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
         while acted.revision() != 1 {
             acted.news().await;
         }
@@ -368,6 +412,7 @@ mod tests {
         );
         let empty = |revision| Assignments {
             revision,
+            session_id: 1,
             cluster_id: ClusterId("c".into()),
             secret_key: PasswordKey::None,
             subtasks: BTreeMap::new(),
@@ -377,7 +422,7 @@ mod tests {
         };
         desired.send_replace(Some(empty(7)));
         assert_eq!(acted.revision(), 0, "nobody has acted yet");
-        let running = tokio::spawn(service.run(shutdown.clone()));
+        let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
         while acted.revision() != 7 {
             acted.news().await;
         }

@@ -79,6 +79,7 @@ fn a_worker_that_knows_no_cluster_yet_follows_who_answers() {
 #[test]
 fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
     let mut service = service(true);
+    service.session_id = 7;
     let assignment = wire::Assignment {
         task: "t".into(),
         source: "s".into(),
@@ -102,6 +103,7 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
     service.on_expired("gone");
     let after = desired.borrow().clone().unwrap();
     assert!(after.subtasks.is_empty() && !after.is_ours(&id, epoch), "{after:?}");
+    assert_eq!(after.session_id, 0, "the supervisor must notice that the session has changed");
 }
 
 #[test]

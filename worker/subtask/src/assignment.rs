@@ -38,6 +38,8 @@ impl PasswordKey {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignments {
     pub revision: u64,
+    /// The session in which they were sent; 0 once it has expired.
+    pub session_id: u64,
     pub cluster_id: ClusterId,
     pub secret_key: PasswordKey,
     pub subtasks: BTreeMap<SubtaskId, Assignment>,

@@ -17,6 +17,9 @@ spec:
   serviceAccountName: {{ include "dm.name" .root }}
   automountServiceAccountToken: false
   enableServiceLinks: false
+  {{- if eq .role "worker" }}
+  terminationGracePeriodSeconds: 75
+  {{- end }}
   securityContext:
     {{- toYaml $all.podSecurityContext | nindent 4 }}
   {{- $optional := pick $values "nodeSelector" "tolerations" "priorityClassName" "initContainers" }}
