@@ -372,6 +372,7 @@ pub const IMPURE: &[(&str, &str)] = &[
     ("axum", "it serves"),
     ("hyper", "it serves"),
     ("nix", "it talks to the operating system"),
+    ("rustix", "it talks to the operating system"),
     ("tempfile", "it writes files"),
 ];
 
