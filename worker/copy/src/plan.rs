@@ -262,7 +262,7 @@ impl Round<'_> {
         }
         for plan in &plans {
             statements.extend(is_first.then(|| self.table_def_row(plan)));
-            statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
+            statements.extend(chunk::put_all(target, &plan.rows));
         }
         if !statements.is_empty() {
             statements.extend(

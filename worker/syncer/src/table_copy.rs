@@ -165,7 +165,7 @@ impl CopyJob {
                 Method::Overwrite => ledger.to_overwrite(table).map_err(dm_copy::error::Error::from)?,
                 Method::Refill | Method::Insert | Method::Repair | Method::Leave | Method::Resume => Vec::new(),
             };
-            statements.extend(chunks.iter().map(|row| chunk::put(fence, row)));
+            statements.extend(chunk::put_all(fence, &chunks));
         }
         self.write(&statements).await?;
         info!(tables = log_field::list(fk_group), location = %point.location, "tables are prepared for their copy");

@@ -96,7 +96,7 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
         {
             let own = chunks.iter().filter(|(row, _)| row.table == *name).map(|(_, segment)| segment.clone());
             let rows = chunk_rows(name, &Vec::from_iter(own));
-            let statements = Vec::from_iter(rows.iter().map(|row| chunk::put(&run.ownership.target, row)));
+            let statements = chunk::put_all(&run.ownership.target, &rows);
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
             rows.into_iter().for_each(|row| run.ledger().put(row));
         }
@@ -218,7 +218,7 @@ fn statements(run: &Round<'_>, contents: &Contents, chunks: &[ChunkRow], start: 
             run.known.get(name).map(PlannedTable::to_stored),
         ));
     }
-    statements.extend(chunks.iter().map(|row| chunk::put(target, row)));
+    statements.extend(chunk::put_all(target, chunks));
     let server = source.facts.server_uuid.clone();
     let replay =
         start.consistent_from.clone().map(|until| Replay { server, until, ahead: Vec::new(), is_accepted: false });

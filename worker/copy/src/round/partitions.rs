@@ -59,7 +59,7 @@ impl Round<'_> {
     async fn replace_chunks(&self, name: &TableName, rows: Vec<ChunkRow>, writer: &mut Writer) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut statements = vec![chunk::remove(target, name)];
-        statements.extend(rows.iter().map(|row| chunk::put(target, row)));
+        statements.extend(chunk::put_all(target, &rows));
         writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         let mut ledger = self.ledger();
         ledger.remove(name);

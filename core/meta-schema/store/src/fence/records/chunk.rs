@@ -25,16 +25,36 @@ use crate::{
 /// Separates the names in `src_partitions`. No identifier may contain it.
 const SEPARATOR: &str = "\0";
 
+/// A statement for each chunk would keep a slow target busy for minutes with the plan of a large table.
+const ROWS_PER_STATEMENT: usize = 100;
+
 /// Writes a chunk's row, whole.
 pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
-    let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
-    let position = chunk.snapshot.as_ref().map(|location| &location.position);
-    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
+    replace(target, &[values(target, chunk)])
+}
+
+/// Writes the chunks' rows, whole, in few statements.
+pub fn put_all(target: &FenceTarget, chunks: &[ChunkRow]) -> Vec<SqlWrite> {
+    let rows = Vec::from_iter(chunks.iter().map(|chunk| values(target, chunk)));
+    rows.chunks(ROWS_PER_STATEMENT).map(|rows| replace(target, rows)).collect()
+}
+
+fn replace(target: &FenceTarget, rows: &[String]) -> SqlWrite {
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
          row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided, \
-         is_replicated, src_partitions) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+         is_replicated, src_partitions) VALUES {}",
         target.table(tables::CHUNK),
+        rows.join(", ")
+    ))
+}
+
+fn values(target: &FenceTarget, chunk: &ChunkRow) -> String {
+    let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
+    let position = chunk.snapshot.as_ref().map(|location| &location.position);
+    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
+    format!(
+        "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.key(),
         literal(&chunk.table.schema),
         literal(&chunk.table.table),
@@ -54,7 +74,7 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
         chunk.has_collided,
         chunk.is_replicated,
         literal_or_null(chunk.partitions.as_ref().map(|names| names.join(SEPARATOR)).as_deref())
-    ))
+    )
 }
 
 /// Removes the chunks of a table, to plan it again.
