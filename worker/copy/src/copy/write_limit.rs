@@ -3,7 +3,7 @@
 //! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a connection. And each
 //! transaction waits for a [`Turn`], so that a lower limit takes effect before the chunks in progress end.
 
-use std::{ops::RangeInclusive, sync::Mutex};
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Mutex, time::Duration};
 
 use dm_model::{UnixMillis, server::Concurrency};
 use tokio::{
@@ -13,6 +13,9 @@ use tokio::{
 use tracing::debug;
 
 use super::locked;
+
+/// How long a trial waits for its additional pairs. They never come if too few chunks are left.
+const WARM_UP_LIMIT: Duration = Duration::from_secs(10);
 
 /// All rounds of a copy share it, so that each begins with the limit that the last one has found.
 #[derive(Debug)]
@@ -30,6 +33,18 @@ struct State {
     /// The permits of `turns`, free or not. After the limit has fallen, each turn that ends removes one.
     n_permits: usize,
     n_running: usize,
+    /// The pairs that have committed a transaction.
+    warm: BTreeSet<u16>,
+    changed_at: Instant,
+}
+
+impl State {
+    /// A pair's first transaction includes its login, during which the old pairs work alone. If the controller measured
+    /// that, it would reject every higher limit against a slow target.
+    fn is_measurable(&self, pair: u16) -> bool {
+        self.warm.contains(&pair)
+            && (self.warm.len() >= self.concurrency.limit() || self.changed_at.elapsed() >= WARM_UP_LIMIT)
+    }
 }
 
 /// The permission to run one transaction, until it is dropped.
@@ -43,8 +58,9 @@ impl WriteLimit {
     pub(crate) fn new(range: RangeInclusive<usize>) -> Self {
         let concurrency = Concurrency::new(range);
         let n_permits = concurrency.limit();
+        let state = State { concurrency, n_permits, n_running: 0, warm: BTreeSet::new(), changed_at: Instant::now() };
         Self {
-            state: Mutex::new(State { concurrency, n_permits, n_running: 0 }),
+            state: Mutex::new(state),
             turns: Semaphore::new(n_permits),
             n_pairs: watch::Sender::new(n_pairs(n_permits)),
             created_at: Instant::now(),
@@ -67,7 +83,9 @@ impl WriteLimit {
         let permit = self.turns.acquire().await.ok();
         let mut state = locked(&self.state);
         state.n_running += 1;
-        state.concurrency.on_sent(self.now(), pair);
+        if state.is_measurable(pair) {
+            state.concurrency.on_sent(self.now(), pair);
+        }
         Turn { limit: self, permit, pair }
     }
 
@@ -82,8 +100,10 @@ impl Turn<'_> {
         let (mut state, n_rows) = (locked(&self.limit.state), usize::try_from(n_rows).unwrap_or(0));
         let (before, n_running) = (state.concurrency.limit(), state.n_running);
         state.concurrency.on_committed(self.limit.now(), self.pair, n_rows, n_running);
+        state.warm.insert(self.pair);
         let n_writers = state.concurrency.limit();
         if n_writers != before {
+            state.changed_at = Instant::now();
             debug!(n_writers, "the copy changes its number of writers");
             self.limit.n_pairs.send_replace(n_pairs(n_writers));
         }
@@ -113,8 +133,6 @@ fn n_pairs(limit: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;
@@ -133,7 +151,18 @@ mod tests {
     #[test]
     fn the_turns_follow_the_controller_up_and_down() {
         let limit = WriteLimit::new(4..=64);
+        locked(&limit.state).warm.extend(0..64);
         let n_turns = [(); 5].map(|()| run_window(&limit, Duration::from_secs(60), 16));
         assert_eq!(n_turns, [4, 8, 16, 32, 16]);
+    }
+
+    #[test]
+    fn the_logins_of_new_pairs_do_not_end_a_trial() {
+        let limit = WriteLimit::new(4..=64);
+        locked(&limit.state).warm.extend(0..4);
+        assert_eq!(run_window(&limit, Duration::from_secs(60), 64), 4);
+        assert_eq!(run_window(&limit, Duration::from_secs(600), 64), 8);
+        locked(&limit.state).warm.extend(4..8);
+        assert_eq!([(); 2].map(|()| run_window(&limit, Duration::from_secs(60), 64)), [8, 16]);
     }
 }
