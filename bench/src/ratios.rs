@@ -46,8 +46,6 @@ pub enum Part {
     CopyFar,
     /// Production profile: a copy in rounds under writes, and the source's history list.
     Rounds,
-    /// Production profile: a copy in rounds under writes until it is in sync, beside `BASELINE`.
-    IndexOrder,
     /// Production profile: catching up with a backlog.
     Replication,
     /// The same with 30 ms to the target.
@@ -174,7 +172,6 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
                 production::run(Case::Replication(Distance::Far), options, out, &mut verdicts).await?
             }
             Part::Rounds => production::run(Case::Rounds, options, out, &mut verdicts).await?,
-            Part::IndexOrder => production::run(Case::IndexOrder, options, out, &mut verdicts).await?,
             Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
             Part::Relay => Box::pin(production::relay::run(options, out, &mut verdicts)).await?,
             Part::Proof => Box::pin(production::proof::large_tables(options, out, &mut verdicts)).await?,

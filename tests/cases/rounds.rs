@@ -441,34 +441,23 @@ async fn a_throttled_copy_does_not_list_many_tables_for_each_page() -> Result<()
 }
 
 #[tokio::test]
-async fn before_the_last_round_only_the_indexes_that_replication_needs_are_built() -> Result<()> {
+async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> Result<()> {
     let keyed = "id INT PRIMARY KEY, v INT, KEY (v)";
     let tables = [("a", keyed, "n, 0"), ("keyless", "v INT, KEY (v)", "n"), ("z", keyed, "n, 0")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
     let run = start(&mut pair, 10, "threads: 1", "").await?;
     next_round(&pair, &run).await?;
     run.drain().await?;
-    let has_index = |table: &str| {
-        format!("SELECT COUNT(*) FROM information_schema.statistics WHERE table_name = '{table}' AND index_name = 'v'")
-    };
-    let mut obstacle = pair.target.session().await?;
-    obstacle.query_drop("BEGIN; SELECT 1 FROM app.z FOR UPDATE").await?;
-    let run = start(&mut pair, 0, "threads: 1", "").await?;
-    until(&pair, &run, &has_index("keyless")).await?;
-    ensure!(pair.target.number("SELECT COUNT(*) FROM app.a").await? == u64::from(N_ROWS));
-    ensure!(pair.target.number(&has_index("a")).await? == 0);
-    run.abort().await;
-    obstacle.disconnect().await?;
-
-    pair.on_source(&["ALTER TABLE app.a ADD note INT"]).await?;
-    let run = start(&mut pair, 10, SHORT, "").await?;
-    until(&pair, &run, &has_index("a")).await?;
-    ensure!(pair.target.number(&has_index("z")).await? == 0);
-    run.drain().await?;
-    let run = start(&mut pair, 0, SHORT, "").await?;
-    pair.settle_same(&run, &["app"]).await?;
-    ensure!(pair.target.number(&has_index("z")).await? == 1);
-    Ok(())
+    // These block the build of `a`, and the rows of the other tables.
+    let (mut others, mut keyless) = (pair.target.session().await?, pair.target.session().await?);
+    others.query_drop("BEGIN; SELECT 1 FROM app.a LIMIT 1; SELECT 1 FROM app.z FOR UPDATE").await?;
+    keyless.query_drop("BEGIN; SELECT 1 FROM app.keyless FOR UPDATE").await?;
+    let run = start(&mut pair, 0, "threads: 2", "").await?;
+    until(&pair, &run, LOCK_WAITS).await?;
+    keyless.disconnect().await?;
+    until(&pair, &run, "SELECT COUNT(*) FROM information_schema.statistics WHERE table_name = 'keyless'").await?;
+    others.disconnect().await?;
+    pair.settle_same(&run, &["app"]).await
 }
 
 /// A commit in another database waits for a semi-synchronous replica. So each view is opened only after DM has given up

@@ -37,7 +37,6 @@ pub enum Case {
     Replication(Distance),
     Lag,
     Rounds,
-    IndexOrder,
 }
 
 /// Runs one case, and stores its results for [`chart`].
@@ -51,7 +50,6 @@ pub async fn run(case: Case, options: &Options, out: &mut dyn Write, verdicts: &
         Case::Copy(distance) => Box::pin(copy::run(&mut contest, distance)).await,
         Case::Replication(distance) => Box::pin(replication::run(&mut contest, distance)).await,
         Case::Rounds => Box::pin(rounds::run(&mut contest)).await,
-        Case::IndexOrder => Box::pin(rounds::index_order(&mut contest)).await,
         Case::Lag => Box::pin(lag::run(&mut contest)).await,
     }
 }

@@ -104,7 +104,6 @@ impl Round<'_> {
         if resume.location.is_empty() || !(config.mode.has_sync() || self.follows_binlog) {
             Box::pin(self.copy_rows()).await?;
         }
-        self.copier.indexes.postpone();
         self.start_builders().await?;
         let has_all_rows = self.ledger().is_complete();
         if !has_all_rows && resume.location.is_empty() {

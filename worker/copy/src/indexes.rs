@@ -1,9 +1,8 @@
 //! Schedules the deferred secondary indexes of the full copy (ADR 54): which tables lose them, and when they are built.
 //!
-//! During the first round, one *builder*, a task with its own applier, builds the indexes of finished tables. Changes
-//! are cheaper without them, so the remaining builds follow the last round and its catch-up, unless replication needs
-//! an index. The copy is complete only after the last build, so validation and cutover never see a table without its
-//! indexes.
+//! One *builder*, a task with its own applier, builds the indexes of finished tables beside rounds and replication. The
+//! others join when all rows are copied, or when replication waits. The copy is complete only after the last build, so
+//! validation and cutover never see a table without its indexes.
 
 mod pending;
 
@@ -157,8 +156,7 @@ async fn build(indexes: Arc<PendingIndexes>, ledger: Arc<Mutex<Ledger>>, mut wri
     let is_first = writer.row().applier == 0;
     loop {
         let has_all_rows = indexes.all_rows.is_cancelled();
-        let takes_any = has_all_rows || (is_first && !indexes.replicating.is_cancelled());
-        match indexes.take(takes_any, |shard| has_all_rows || locked(&ledger).is_done(shard)) {
+        match indexes.take(is_first || has_all_rows, |shard| has_all_rows || locked(&ledger).is_done(shard)) {
             Some(table) => {
                 if let Err(end) = Box::pin(indexes.build(&table, &mut writer)).await {
                     return indexes.fail(end);

@@ -8,7 +8,7 @@ use dm_tests::{Server, wait};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    BASELINE, LIMIT, OURS,
+    LIMIT,
     contest::{self, Contest},
     servers::Servers,
 };
@@ -24,8 +24,6 @@ const N_ROUNDS: f64 = 10.0;
 /// The length of the throttled copy and of its rounds, in seconds.
 const THROTTLED: u32 = 40;
 const AGE: u32 = 5;
-/// Gives `max-view-age` in [`index_order`], so that both sizes need several rounds.
-const TABLE_ROWS_PER_AGE_MS: u32 = 300;
 const SAMPLE: Duration = Duration::from_millis(100);
 const HISTORY: &str = "SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'";
 
@@ -74,34 +72,6 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         "×",
         history,
     );
-    Ok(())
-}
-
-/// Compares the time until "in sync" with that of `BASELINE`, which builds a table's indexes as soon as it has its rows.
-pub(super) async fn index_order(contest: &mut Contest<'_>) -> Result<()> {
-    let servers = contest.servers;
-    let age_ms = servers.size.n_table_rows / TABLE_ROWS_PER_AGE_MS;
-    // Both versions get the same number of writers.
-    let keys = format!(", mydumper: {{max-view-age: {age_ms}ms}}, loader: {{pool-size: 4, defer-indexes: always}}");
-    let mut programs = vec![(OURS, env::current_exe()?)];
-    programs.extend(contest::baseline().map(|program| (BASELINE, program)));
-    writeln!(contest.out, "Copy, catch-up and index builds under {RATE} transactions/s")?;
-    let mut ratios = Series::default();
-    for run in 0..contest.options.n_rounds.unwrap_or(1) {
-        let mut times = vec![0.0; programs.len()];
-        for at in (0..programs.len()).map(|turn| (turn + run) % programs.len()) {
-            let (name, program) = &programs[at];
-            let Outcome { rows_seconds, seconds, n_views, .. } = Box::pin(copy(servers, program, &keys, "")).await?;
-            writeln!(contest.out, "  {name:<20} {seconds:6.2} s, rows after {rows_seconds:.2} s, {n_views:2} views")?;
-            times[at] = seconds;
-        }
-        if let [ours, earlier] = times[..] {
-            ratios.push(ours / earlier);
-        }
-    }
-    if programs.len() > 1 {
-        contest.verdicts.add("Indexes last: time until in sync over earlier version", Goal::AtMost(0.75), "×", ratios);
-    }
     Ok(())
 }
 

@@ -43,8 +43,6 @@ const ONLINE_LOG_TOO_BIG: u16 = 1799;
 pub struct PendingIndexes {
     /// Cancelled when all rows are copied.
     pub(super) all_rows: CancellationToken,
-    /// Cancelled when the first round is over.
-    pub(super) replicating: CancellationToken,
     failure: Mutex<Option<EarlyEnd>>,
     target: Arc<FenceTarget>,
     cell: StatusCell,
@@ -92,7 +90,6 @@ impl PendingIndexes {
             cell: ownership.context.cell.clone(),
             tables: Mutex::default(),
             all_rows: CancellationToken::new(),
-            replicating: CancellationToken::new(),
             failure: Mutex::default(),
         }
     }
@@ -108,11 +105,6 @@ impl PendingIndexes {
             pending.shards.clear();
             !pending.is_open()
         })
-    }
-
-    /// From now on, only the indexes that replication needs are built before [`build_all`](Self::build_all).
-    pub(crate) fn postpone(&self) {
-        self.replicating.cancel();
     }
 
     /// Lets all builders work, because all rows are copied.

@@ -21,9 +21,7 @@ pub fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
             (None, _) => copy(view),
             (Some(replication), None) => Measured::Replicating(replication),
             (Some(replication), Some(load))
-                if view.is_in_round()
-                    || (load.is_indexing() && !load.indexes.running.is_empty())
-                    || view.copy_blocked_on.is_some() =>
+                if view.is_in_round() || load.is_indexing() || view.copy_blocked_on.is_some() =>
             {
                 Measured::InRound(Box::new(copy(view)), replication)
             }

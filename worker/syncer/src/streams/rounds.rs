@@ -22,7 +22,7 @@ use dm_copy_plan::{
 };
 use dm_fence::{ReadPoint, Restart, StreamId};
 use dm_model::{
-    Location, Pauses, TableName,
+    Pauses, TableName,
     error::{Report, Retry},
 };
 use dm_replication::{
@@ -65,8 +65,6 @@ pub(super) struct Rounds {
     unfinished: Unfinished,
     running: Option<RunningRound>,
     waits_for_indexes: bool,
-    /// The end of the binlog after the last round. The deferred indexes are built once replication has passed it.
-    backlog_end: Option<Location>,
     /// The earliest start of the next round.
     due_at: Instant,
     pauses: Pauses,
@@ -108,7 +106,6 @@ impl Rounds {
             unfinished,
             running: None,
             waits_for_indexes: false,
-            backlog_end: None,
             due_at: Instant::now(),
             pauses: PAUSES,
             to_open: Patience::new("open the read view", ownership.config.dump.max_view_age),
@@ -473,9 +470,7 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
         }
     }
     if has_all_rows {
-        if ends || has_applied_backlog(streams) {
-            copier.indexes().build_all();
-        }
+        copier.indexes().build_all();
         if are_built {
             // The streams have cached target definitions without the indexes.
             close_running(streams).await?;
@@ -485,15 +480,6 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
         }
     }
     Ok(())
-}
-
-/// Whether the main stream has applied what the source had written by the end of the last round.
-fn has_applied_backlog(streams: &mut Streams) -> bool {
-    let now = streams.source.end.last().location;
-    let then = streams.rounds.backlog_end.get_or_insert_with(|| now.clone());
-    let Some(committed) = streams.running.main().map(|main| main.status.committed()) else { return false };
-    // After a failover, the earlier end may be in the binlog of another server.
-    then.is_empty() || committed.has_reached(then) || (!now.is_empty() && committed.has_reached(&now))
 }
 
 /// Unfinished tables have a stream only on the way to their round, because its other tables cannot return meanwhile.
