@@ -13,7 +13,9 @@ use crate::error::Error;
 use crate::operator::{DataLoss, Mode, Shard, shortened, some_of};
 use crate::rollout::shards_of;
 
-const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that you have changed the table as needed.";
+const NOTHING_RUNS: &str = "Nothing runs in the target, so its rows keep their old values, even in a column that a \
+                            shard has dropped and added again. The lock assumes that you have made any \
+                            change that the table needs.";
 
 impl Group {
     /// `--gone` for a table: the shard stops until it is copied again, and the others no longer wait for it.
@@ -233,7 +235,7 @@ fn needs_new_copy(shard: &Shard) -> String {
 }
 
 pub(super) fn runs(sql: &str) -> String {
-    format!("The target runs: {}", shortened(sql))
+    format!("The target runs: {}.", shortened(sql))
 }
 
 pub(super) fn goes_on(shards: &[Shard]) -> String {
