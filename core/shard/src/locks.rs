@@ -149,8 +149,8 @@ impl Locks {
     }
 
     /// The merged table and the unlock that carry out `binlog replace` for a waiting shard of the source, or
-    /// `binlog skip` if there are no `statements`. Without a position, the command is for a shard whose DDL conflicts
-    /// with the other shards or needs an operator.
+    /// `binlog skip` if there are no `statements`. Without a position, the command is for the source's oldest DDL
+    /// that conflicts with the other shards or needs an operator.
     ///
     /// `None` if no such shard waits, or if its lock has an execution, which may be one that the target has refused.
     pub fn unlock_for_binlog_command(
@@ -159,10 +159,27 @@ impl Locks {
         position: Option<&BinlogPosition>,
         statements: &[String],
     ) -> Option<(TableName, Unlock)> {
-        self.groups.values().find_map(|group| {
-            let (member, position) = group.waiting_at(&self.task, source, position)?;
-            Some((group.target().clone(), Unlock::Replace { member, position, statements: statements.to_vec() }))
-        })
+        let (target, (member, position)) = self
+            .groups
+            .values()
+            .filter_map(|group| Some((group.target(), group.waiting_at(&self.task, source, position)?)))
+            .min_by(|(_, (_, one)), (_, (_, other))| one.cmp(other))?;
+        Some((target.clone(), Unlock::Replace { member, position, statements: statements.to_vec() }))
+    }
+
+    /// A merged table in whose lock a `binlog` command would release shards of several of the `sources`. Such a command
+    /// must be refused: the first unlock starts an execution, so the lock would reject the others.
+    pub fn lock_split_by_binlog_command(
+        &self,
+        sources: &[&SourceId],
+        position: Option<&BinlogPosition>,
+    ) -> Option<TableName> {
+        let mut seen = BTreeSet::new();
+        sources
+            .iter()
+            .filter_map(|source| self.unlock_for_binlog_command(source, position, &[]))
+            .map(|(target, _)| target)
+            .find(|target| !seen.insert(target.clone()))
     }
 
     /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from taking effect.

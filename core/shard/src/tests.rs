@@ -1,6 +1,7 @@
 //! Tests of the lock, through the messages that workers and operators send.
 
 mod advice;
+mod binlog;
 mod explore;
 mod interleavings;
 mod join;

@@ -6,7 +6,11 @@ use std::{sync::Arc, time::Duration};
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
 use dm_mysql::{Connector, Purpose, probe};
-use dm_proto::pb::{self, ErrorOp};
+use dm_proto::{
+    convert::lock_id,
+    pb::{self, ErrorOp},
+};
+use dm_shard::Unlock;
 use dm_state::{
     ClientSeq, Command, Reply, State,
     command::{PutOperator, RemoveOperators, Selection, SetDesiredStage, UnlockShards},
@@ -15,7 +19,7 @@ use dm_state::{
 use serde::Serialize;
 use tracing::info;
 
-use super::{ApiError, PerSource, client_seq_of_part, task::select, wait};
+use super::{ApiError, PerSource, client_seq_of_part, locks::unlock::command as unlock_command, task::select, wait};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
 
 /// How long a command waits for the source to confirm its position.
@@ -89,7 +93,9 @@ async fn one(
         current_error(leading, state, id).is_ok() || is_done(&client_seq_of_part(&request.request_id, &id.source))
     };
     let is_for_error = position.is_none() && selected.iter().any(had_error);
-    if !is_for_error && let Some(done) = release_shard(leading, state, id, position, &action, of_shard).await? {
+    if !is_for_error
+        && let Some(done) = release_shard(leading, state, id, selected, position, &action, of_shard).await?
+    {
         return Ok(done);
     }
     let at = match position {
@@ -106,14 +112,17 @@ async fn one(
 }
 
 /// Carries out the command for a shard that waits in a lock, and describes the consequences. `None` if it is for none.
+///
+/// All `selected` sources choose their DDLs from the same `state`, so a refusal to split a lock holds for all of them.
 async fn release_shard(
     leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
+    selected: &[SubtaskId],
     position: Option<&BinlogPosition>,
     action: &OperatorAction,
     client: Option<ClientSeq>,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<String>, ApiError> {
     let statements: &[String] = match action {
         OperatorAction::Skip => &[],
         OperatorAction::Replace(statements) => statements,
@@ -123,13 +132,18 @@ async fn release_shard(
     let Some((target, unlock)) = locks.unlock_for_binlog_command(&id.source, position, statements) else {
         return Ok(None);
     };
+    let sources = Vec::from_iter(selected.iter().map(|subtask| &subtask.source));
+    if let Some(split) = locks.lock_split_by_binlog_command(&sources, position) {
+        let command = unlock_command(&lock_id(&id.task, &split), &Unlock::Skip { member: None });
+        return Err(ApiError::SplitsLock { command });
+    }
     // Only the plan's errors have their codes.
     locks.plan_unlock(&target, &unlock)?;
     info!(task = %id.task, source = %id.source, %target, "a binlog command releases a waiting shard");
     let command = Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock });
     match leading.cluster.propose_once(leading.token, client, command).await?.reply {
         Reply::Unlocked(done) => Ok(Some(done.join(" "))),
-        reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+        reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }.into()),
     }
 }
 

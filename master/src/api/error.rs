@@ -36,6 +36,11 @@ pub(crate) enum ApiError {
     NoErrorToHandle { source_id: SourceId },
     #[error("only support to handle ddl error currently, see query-status for the error")]
     NotDdlError,
+    #[error(
+        "no shard was released, because shards of several sources wait in the same lock; to skip the DDLs of all \
+         shards that wait in it, run: {command}"
+    )]
+    SplitsLock { command: String },
     #[error("{report}")]
     PrecheckFailed { report: String },
     /// The operator must confirm `plan`, the import of DM's checkpoint, before the task starts.
@@ -64,6 +69,7 @@ impl ApiError {
             | Self::RelayDisabled { .. }
             | Self::RelayFailed { .. }
             | Self::NotDdlError
+            | Self::SplitsLock { .. }
             | Self::PrecheckFailed { .. }
             | Self::PlanNotConfirmed { .. } => ErrorKind::Conflict,
             Self::MemberStarting { .. } | Self::MemberUnreachable { .. } | Self::TransferIncomplete { .. } => {

@@ -38,11 +38,13 @@ impl Group {
                 Ok(_) | Err(WaitCause::Turn | WaitCause::TooNew | WaitCause::TooOld) => false,
             });
         }
-        cohorts.iter().flat_map(Cohort::shards).filter(|shard| shard.source == *source).find_map(|shard| {
+        let shards = cohorts.iter().flat_map(Cohort::shards).filter(|shard| shard.source == *source);
+        let candidates = shards.filter_map(|shard| {
             let found = self.entry(&shard)?.positions().iter().find(|own| position.is_none_or(|given| given == *own));
             let found = found?.clone();
             Some((shard, found))
-        })
+        });
+        candidates.min_by(|(_, one), (_, other)| one.cmp(other))
     }
 
     /// Lets the member pass the DDL at `position`. The target runs `statements` in its place, which may be none.
