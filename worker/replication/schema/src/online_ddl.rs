@@ -14,7 +14,12 @@ mod saved;
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{ParseContext, Piece, StatementKind, alter::Change, statement::Body, table::Table};
+use dm_ddl::{
+    ParseContext, Piece, StatementKind,
+    alter::Change,
+    statement::{Body, TableRole},
+    table::Table,
+};
 use dm_model::TableName;
 use dm_rules::{
     block_allow::BlockAllowList,
@@ -52,7 +57,7 @@ pub struct Rewritten {
     pub problem: Option<(TableName, SwapProblem)>,
     /// Real tables that still exist: `pieces` drop them only to invalidate their tracked definitions.
     pub living_on: Vec<TableName>,
-    /// Real tables that take over a target table whose copy was given up. They have to be copied again.
+    /// Real tables that take over a target table whose rows are incomplete. They have to be copied again.
     pub incomplete: Vec<TableName>,
     /// If set, the result is invalid: the caller must look up this table's definitions and rewrite the statement again.
     pub needs: Option<TableName>,
@@ -69,6 +74,8 @@ pub struct Rewriter<'a> {
     /// The definitions that the caller has fetched in response to `Rewritten::needs`.
     pub looked_up: &'a BTreeMap<TableName, SwapTableDefs>,
     pub undos: &'a [Undo],
+    /// Whether a TRUNCATE of the table removes the same rows from the target as a DROP TABLE.
+    pub truncates_like_drop: &'a dyn Fn(&TableName) -> bool,
     pub context: ParseContext,
     pub result: Rewritten,
 }
@@ -81,10 +88,24 @@ impl Rewriter<'_> {
                     self.rename(from, to)?
                 }
                 [table] if self.is_tools(table) => self.on_tool_table(table, piece)?,
+                [table] if self.is_rotation(table, piece) => {
+                    self.release(table);
+                    self.outdate_ghosts_of(table);
+                    self.emit(&format!("TRUNCATE TABLE {table}"))?;
+                }
                 tables => self.on_real_tables(tables, piece)?,
             }
         }
         Ok(self.result)
+    }
+
+    /// Whether the piece is the `CREATE TABLE t LIKE _t_old` after `RENAME TABLE t TO _t_old`, and so amounts to emptying
+    /// the table that the target has kept. LIKE does not copy foreign keys, so the table must have none.
+    fn is_rotation(&self, table: &TableName, piece: &Piece) -> bool {
+        let model = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).and_then(|(_, it)| self.get(&it));
+        matches!(model, Some(ToolTable::Original { of, is_changed: false, .. }) if of == *table)
+            && self.table_defs.table(table).is_some_and(|it| it.foreign_keys.is_empty())
+            && (self.truncates_like_drop)(table)
     }
 
     /// Saves the DDL of a ghost. Only a DROP can reach the target: of the real table that was kept for a swap.

@@ -14,9 +14,10 @@ pub enum ToolTable {
     /// A replicated table that was renamed to free its name for the ghost. The target still has it under the name `of`.
     Original {
         of: TableName,
-        /// DDL or row events changed the table under its new name, and were not applied to the target.
+        /// DDL or row events changed the table under its new name, and were not applied to the target. Row events do
+        /// not count if the table `is_incomplete`, because it is then copied again if it returns.
         is_changed: bool,
-        /// Its copy was given up under the new name, so the target lacks rows of it.
+        /// Under the new name, its unfinished copy was given up or missed row events, so the target lacks rows of it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_incomplete: bool,
     },

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_ddl::Piece;
+use dm_ddl::{Piece, statement::TableRole};
 use dm_model::TableName;
 use dm_row::literal::Dialect;
 use dm_rules::online_ddl::TableKind;
@@ -24,7 +24,7 @@ use crate::{
     engine::{
         Blocked, Config, Error,
         interrupt::Interrupt,
-        state::{Cursor, ForeignKeys, PendingWork, Schemas},
+        state::{Cursor, ForeignKeys, PendingWork, Schemas, UnfinishedTables},
     },
     tables::catalog::Route,
 };
@@ -83,11 +83,16 @@ impl OnlineDdl {
         if schemas.table_defs.is_stored(cursor.number()) {
             // An earlier run has committed the statement and its effect on the tool tables. Keep only the pieces that
             // involve no tool table.
-            let is_real =
-                |piece: &&Piece| changed_tables(piece).iter().all(|it| patterns.kind(&it.table) == TableKind::Real);
+            let is_real = |piece: &&Piece| {
+                let mut tables = piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
+                tables.all(|(_, it)| patterns.kind(&it.table) == TableKind::Real)
+            };
             let rewritten = Rewritten { pieces: own.iter().filter(is_real).cloned().collect(), ..Rewritten::default() };
             return Ok(OnlineChange { own, rewritten });
         }
+        // An event filter may tell the two apart, and only a TRUNCATE deletes the rows of a shard.
+        let truncates_like_drop =
+            |table: &TableName| !self.config.merges.is_sharded && !self.config.event_filter.applies_to(table);
         let mut looked_up = BTreeMap::new();
         // The rewriter names one missing table definition at a time. Look it up and retry until none is missing.
         let mut rewritten = loop {
@@ -97,6 +102,7 @@ impl OnlineDdl {
                 table_defs: &schemas.table_defs,
                 looked_up: &looked_up,
                 undos: &self.undos,
+                truncates_like_drop: &truncates_like_drop,
                 context: event.text.context,
                 result: Rewritten::default(),
             };
@@ -151,6 +157,7 @@ impl OnlineDdl {
         &mut self,
         cursor: &Cursor,
         schemas: &mut Schemas,
+        unfinished: &UnfinishedTables,
         table: &TableName,
         route: &Route,
     ) {
@@ -159,9 +166,10 @@ impl OnlineDdl {
         let (Route::Ignored, Some(patterns)) = (route, &self.config.online_ddl) else { return };
         let known = match schemas.table_defs.tool_tables().get(table) {
             // The real table gets rows while it is named `_t_del`. The target misses them, so renaming it back is no
-            // longer harmless.
-            Some(ToolTable::Original { of, is_changed: false, is_incomplete }) => {
-                ToolTable::Original { of: of.clone(), is_changed: true, is_incomplete: *is_incomplete }
+            // longer harmless. If its copy is unfinished, that is restarted; otherwise an operator must decide.
+            Some(ToolTable::Original { of, is_changed: false, is_incomplete: false }) => {
+                let is_incomplete = unfinished.tables().contains_key(of);
+                ToolTable::Original { of: of.clone(), is_changed: !is_incomplete, is_incomplete }
             }
             // The task began after the ghost was created.
             None if self.config.block_allow.allows_schema(&table.schema)

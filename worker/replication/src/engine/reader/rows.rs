@@ -200,7 +200,7 @@ impl RowsHandler<'_> {
     /// Block-allow list, then event filter, then route. `None`: not replicated.
     fn keeps(&mut self, source: &TableName, kind: RowsKind) -> Result<Option<Arc<Routed>>, RunError> {
         let route = self.schemas.route(source).map_err(|error| self.cursor.error(&error))?;
-        self.online_ddl.note_rows(self.cursor, self.schemas, source, &route);
+        self.online_ddl.note_rows(self.cursor, self.schemas, self.unfinished, source, &route);
         let Route::To(routed) = route else { return Ok(None) };
         let event = match kind {
             RowsKind::Insert => EventName::Insert,

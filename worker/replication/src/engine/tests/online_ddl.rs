@@ -62,6 +62,27 @@ fn a_table_that_no_ghost_replaces_is_dropped_or_renamed_in_the_end() {
 }
 
 #[test]
+fn a_rotation_empties_the_table_if_nothing_else_differs() {
+    const ROTATE: &str = "RENAME TABLE t TO _t_old; CREATE TABLE t LIKE _t_old";
+    assert_eq!(plain(&format!("{ROTATE}; DROP TABLE _t_old; rows t")), "TRUNCATE TABLE t; rows");
+
+    let rule = event_filter::Rule {
+        schema_pattern: "s".into(),
+        table_pattern: "t".into(),
+        events: vec!["drop table".into()],
+        sql_pattern: Vec::new(),
+        action: "Ignore".into(),
+    };
+    let event_filter = event_filter::EventFilter::compile(&[rule], Insensitive).unwrap();
+    for result in [
+        replicated(Config { event_filter, ..config(Shape::MariaDb) }, ROTATE, "v INT"),
+        plain("RENAME TABLE t TO _t_old; ALTER TABLE _t_old ADD w INT; CREATE TABLE t LIKE _t_old"),
+    ] {
+        assert!(result.starts_with("stop [code=60020"), "{result}");
+    }
+}
+
+#[test]
 fn a_swap_is_undone_if_nothing_was_written_since() {
     assert_eq!(
         plain(&format!("{GHOST}; {SWAP}; {BACK}; DROP TABLE _t_gho")),

@@ -153,6 +153,8 @@ fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up(
             "done Stale",
         ),
         (true, "CREATE TABLE done LIKE t; move done", "UPDATE done"),
+        (true, "CREATE TABLE done LIKE _done_old; move done", "UPDATE done"),
+        (true, "move _done_old; RENAME TABLE _done_old TO done; move done", "done Stale"),
     ] {
         let mut start = during_copy(&config);
         let tool_table = Some(ToolTable::Original { of: name("done"), is_changed: false, is_incomplete });
@@ -160,6 +162,16 @@ fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up(
         start.table_defs.push(StoredTableDef { tool_table, ..trash });
         assert_eq!(effects(config.clone(), start, sql), wanted, "{sql}");
     }
+}
+
+#[test]
+fn an_unfinished_table_with_a_trash_name_needs_an_operator_only_after_a_ddl() {
+    let config = Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
+    let after = |sql: &str| effects(config.clone(), during_copy(&config), &format!("RENAME TABLE t TO _t_old; {sql}"));
+    assert_eq!(after("CREATE TABLE t LIKE _t_old; move t"), "DELETE t");
+    assert_eq!(after("move _t_old; RENAME TABLE _t_old TO t; move t"), "t Stale");
+    let altered = after("move _t_old; ALTER TABLE _t_old ADD w INT; RENAME TABLE _t_old TO t");
+    assert!(altered.contains("60550"), "{altered}");
 }
 
 #[test]
