@@ -116,3 +116,20 @@ async fn a_table_that_gets_a_trash_name_is_given_up_until_it_returns() -> Result
     until(&pair, &run, &format!("SELECT COUNT(*) = {N_ROWS} FROM app.logs")).await?;
     pair.same(&["app"]).await
 }
+
+#[tokio::test]
+async fn a_partly_copied_table_is_rotated_through_a_trash_name() -> Result<()> {
+    const ONLINE: &str = "online-ddl: true";
+    let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &[("logs", COLUMNS, "n, 1")]).await?;
+    let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), ONLINE).await?;
+    next_round(&pair, &run).await?;
+    let rotation = [
+        "RENAME TABLE app.logs TO app._logs_old",
+        "CREATE TABLE app.logs LIKE app._logs_old",
+        "INSERT INTO app.logs SELECT * FROM app._logs_old ORDER BY 1 DESC LIMIT 3",
+        "DROP TABLE app._logs_old",
+    ];
+    pair.on_source(&rotation).await?;
+    pair.settle(&run).await?;
+    pair.same(&["app"]).await
+}
