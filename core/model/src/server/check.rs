@@ -30,7 +30,7 @@ pub enum Requirement {
     ServerId,
     /// `log_bin` is ON.
     Binlog,
-    /// `binlog_format` is not STATEMENT. Every source needs this, even one whose tasks only copy.
+    /// `binlog_format` is not STATEMENT.
     RowEvents,
     /// `binlog_format` is ROW.
     RowFormat,
@@ -78,7 +78,7 @@ pub fn full_row_logging(facts: &ServerFacts) -> Vec<Violation> {
     requirements.into_iter().filter_map(|requirement| requirement.check(facts)).collect()
 }
 
-/// Why a server cannot be a source at all, whatever its tasks do.
+/// Why no task can replicate from a server. Its tables can still be copied.
 pub fn source(facts: &ServerFacts) -> Option<Violation> {
     Requirement::Binlog.check(facts).or_else(|| Requirement::RowEvents.check(facts))
 }
