@@ -87,7 +87,7 @@ impl Mutant {
         (Self::ChildFirst, "three levels"),
         (Self::SplitsOneView, "cycle"),
         (Self::NeverRestarts, "added foreign keys"),
-        (Self::CountNotStored, "cascading chunk key"),
+        (Self::CountNotStored, "two cascades"),
     ];
 }
 
@@ -119,6 +119,8 @@ pub struct Scenario {
     pub(super) is_optimistic: bool,
     /// The table whose chunk key is its foreign key.
     pub(super) chunked_by_parent: Option<usize>,
+    /// Replaces the first rows of its kind.
+    rows: Option<Rows>,
 }
 
 const fn plain(name: &'static str, kind: Kind, n_transactions: usize) -> Scenario {
@@ -130,6 +132,7 @@ const fn plain(name: &'static str, kind: Kind, n_transactions: usize) -> Scenari
         one_view: &[],
         is_optimistic: false,
         chunked_by_parent: None,
+        rows: None,
     }
 }
 
@@ -139,7 +142,7 @@ const fn related(name: &'static str, schema: Schema, one_view: &'static [usize])
 
 const CHAIN: Schema = [None, key(0, [Cascade, Cascade]), key(1, [Cascade, SetNull])];
 
-pub const SCENARIOS: [Scenario; 10] = [
+pub const SCENARIOS: [Scenario; 11] = [
     plain("unique key", Kind::UniqueKey, 4),
     plain("ddl", Kind::Ddl, 2),
     plain("shards", Kind::Shards, 3),
@@ -152,6 +155,13 @@ pub const SCENARIOS: [Scenario; 10] = [
     },
     related("cycle", [key(1, [Cascade, Restrict]), key(0, [Cascade, Restrict]), None], &[0, 1]),
     Scenario { is_optimistic: true, chunked_by_parent: Some(1), ..related("cascading chunk key", CHAIN, &[1]) },
+    // The parent has an unused key, so each of the two transactions can move its children to the other chunk.
+    Scenario {
+        is_optimistic: true,
+        chunked_by_parent: Some(1),
+        rows: Some([[Some(None), None], [Some(Some(0)); 2], [None; 2]]),
+        ..related("two cascades", [None, key(0, [Cascade, Cascade]), None], &[1])
+    },
     Scenario { kind: Kind::AddedForeignKeys, chunked_by_parent: Some(1), ..related("added foreign keys", CHAIN, &[]) },
 ];
 
@@ -210,6 +220,9 @@ impl Scenario {
     }
 
     pub(super) fn first_rows(&self) -> Rows {
+        if let Some(rows) = self.rows {
+            return rows;
+        }
         let row = |value| Some(Some(value));
         match self.kind {
             Kind::UniqueKey => [[row(0), None], [None; 2], [None; 2]],
