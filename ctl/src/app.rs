@@ -190,7 +190,9 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     let (mut app, output) = parse_app(masked.collect())?;
     match (&mut app.command, parse_app(words).ok().and_then(|(typed, _)| typed.command)) {
         (Some(CtlCommand::Migrate(args)), Some(CtlCommand::Migrate(typed))) => args.urls = typed.urls,
-        (Some(CtlCommand::Cutover(args)), Some(CtlCommand::Cutover(typed))) => args.traffic = typed.traffic,
+        (Some(CtlCommand::Cutover(args)), Some(CtlCommand::Cutover(mut typed))) => {
+            std::mem::swap(args.traffic_mut(), typed.traffic_mut());
+        }
         (command, typed @ Some(CtlCommand::Encrypt { .. })) => *command = typed,
         _ => {}
     }

@@ -190,7 +190,7 @@ pub(crate) enum CtlCommand {
         #[arg(long, value_name = "FILE", num_args = 1..)]
         log_file: Vec<PathBuf>,
     },
-    /// Moves the application to the target without losing a write, and sets up the way back
+    /// Moves the application to the target without losing a write, and starts reverse replication
     Cutover(Box<cutover::CutoverArgs>),
     /// Prints a shell completion script
     #[command(after_help = "Examples:\n  dmctl completion bash > /etc/bash_completion.d/dmctl")]

@@ -26,7 +26,7 @@ groups:
         for: 1m
         labels: {level: emergency}
         annotations:
-          summary: "dm-proxy {{ $labels.instance }} is down, or keeps the application waiting. See `list-member --proxy` and `cutover --status`."
+          summary: "dm-proxy {{ $labels.instance }} is down, or keeps the application waiting. See `list-member --proxy` and `cutover status`."
       - alert: DM_proxy_detached
         expr: dm_proxy_attached == 0 or dm_proxy_state{state="contradicted"} == 1
         for: 5m

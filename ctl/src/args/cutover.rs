@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use clap::{ArgGroup, Args, builder::PossibleValuesParser};
+use clap::{ArgGroup, Args, Subcommand, builder::PossibleValuesParser};
 use dm_config::duration::GoDuration;
 use dm_cutover_machine::checklist::Topic;
 use dm_proto::pb::CutoverOptions;
@@ -15,66 +15,100 @@ const EXAMPLES: &str = "Examples:
   dmctl cutover shop
   # Move its connections, too
   dmctl cutover shop --pause-command './traffic pause' --switch-command './traffic switch' --resume-command './traffic resume'
-  # Show the last cutover, and write its scripts again
-  dmctl cutover shop --status
   # Go back
-  dmctl cutover shop-back";
+  dmctl cutover shop-back
+  # A task that has the name of a subcommand
+  dmctl cutover --dry-run -- status";
 
-const EXISTING: &str = "An existing cutover";
 const PROXY: &str = "With dm-proxy";
-const OPERATIONS: [&str; 7] = ["status", "abort", "continues", "forget", "abandon", "fall_back", "done"];
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-#[command(group(ArgGroup::new("action").args(["dry_run", "rehearse"]).args(OPERATIONS)))]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
 #[command(group(ArgGroup::new("lossy").args(["abandon", "fall_back"])))]
 pub(crate) struct CutoverArgs {
-    /// Task name, or the path of its task file
-    pub(crate) task: String,
+    // Without a verb, the other fields describe a new cutover.
+    #[command(subcommand)]
+    pub(crate) verb: Option<Verb>,
+    #[command(flatten)]
+    subject: Option<Subject>,
     /// Show the checklist and write the scripts; the application keeps writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Stop the writes, measure the pause, and resume on the source
-    #[arg(long)]
-    pub(crate) rehearse: bool,
-    /// Directory for the scripts and the validation report
-    #[arg(long, default_value = ".", value_name = "DIR")]
-    pub(crate) script_dir: PathBuf,
+    /// After the commit point: make the source writable, and let the task replicate again
+    #[arg(long, conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
+    pub(crate) abandon: bool,
+    /// After the commit point: make the source writable without the target, which has failed
+    #[arg(long, conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
+    pub(crate) fall_back: bool,
+    /// Confirm that --abandon or --fall-back may lose writes
+    #[arg(long, requires = "lossy", conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) options: OptionFlags,
     #[command(flatten)]
-    pub(crate) traffic: TrafficFlags,
-    /// Show the task's last cutover, also if the task no longer exists
-    #[arg(long, help_heading = EXISTING)]
-    pub(crate) status: bool,
-    /// Undo a cutover that has not reached its commit point
-    #[arg(long, help_heading = EXISTING)]
-    pub(crate) abort: bool,
-    /// Let an interrupted cutover finish or undo itself, and run the outstanding commands that are given again
-    #[arg(long = "continue", help_heading = EXISTING)]
-    pub(crate) continues: bool,
-    /// Delete the record of the cutover, and leave the servers as they are
-    #[arg(long, help_heading = EXISTING)]
-    pub(crate) forget: bool,
-    /// After the commit point: make the source writable, and let the task replicate again
-    #[arg(long, help_heading = EXISTING)]
-    pub(crate) abandon: bool,
-    /// After the commit point: make the source writable without the target, which has failed
-    #[arg(long, help_heading = EXISTING)]
-    pub(crate) fall_back: bool,
-    /// Confirm that --abandon or --fall-back may lose writes
-    #[arg(long, requires = "lossy", help_heading = EXISTING)]
-    #[arg(conflicts_with_all = ["dry_run", "rehearse", "status", "abort", "continues", "forget", "done", "OptionFlags", "TrafficFlags"])]
-    pub(crate) yes: bool,
-    /// Report that you have run an outstanding command by hand
-    #[arg(long, value_name = "COMMAND", help_heading = EXISTING)]
-    #[arg(value_parser = TrafficCommand::ALL.map(TrafficCommand::as_str))]
-    pub(crate) done: Option<String>,
+    traffic: TrafficFlags,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Blocks writes, measures the pause, and resumes on the source
+    #[command(after_help = "Examples:\n  dmctl cutover rehearse shop")]
+    Rehearse {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        options: Box<OptionFlags>,
+        #[command(flatten)]
+        traffic: TrafficFlags,
+    },
+    /// Shows the full report of the task's last cutover or rollback, and writes its scripts again
+    #[command(after_help = "Examples:\n  dmctl cutover status shop")]
+    Status(Subject),
+    /// Undoes a cutover or rollback that has not reached its commit point
+    #[command(after_help = "Examples:\n  dmctl cutover abort shop")]
+    Abort(Takeover),
+    /// Lets an interrupted cutover or rollback finish or undo itself, and runs its outstanding traffic commands
+    #[command(after_help = "Examples:\n  dmctl cutover continue shop --resume-command './traffic resume'")]
+    Continue(Takeover),
+    /// Deletes the record of a cutover or rollback, and leaves the servers as they are
+    #[command(after_help = "Examples:\n  dmctl cutover forget shop")]
+    Forget(Subject),
+    /// Reports that you have run an outstanding traffic command by hand
+    #[command(after_help = "Examples:\n  dmctl cutover done shop switch")]
+    Done {
+        #[command(flatten)]
+        subject: Subject,
+        /// The traffic command
+        #[arg(value_parser = TrafficCommand::ALL.map(TrafficCommand::as_str))]
+        command: String,
+    },
+    /// Starts reverse replication after a cutover with --no-reverse
+    #[command(after_help = "Examples:\n  dmctl cutover reverse shop")]
+    Reverse(Subject),
+}
+
+/// The arguments that all verbs have.
+#[derive(Debug, Args)]
+pub(crate) struct Subject {
+    /// Task name, or the path of its task file
+    pub(crate) task: String,
+    /// Directory for the scripts and the validation report
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) script_dir: PathBuf,
+}
+
+/// The arguments of a verb that may run the traffic commands in place of the dmctl that has started the cutover.
+#[derive(Debug, Args)]
+pub(crate) struct Takeover {
+    #[command(flatten)]
+    subject: Subject,
+    #[command(flatten)]
+    traffic: TrafficFlags,
 }
 
 /// The flags of a new cutover. The master has the defaults.
 #[derive(Debug, Args)]
-#[group(conflicts_with_all = OPERATIONS)]
 pub(crate) struct OptionFlags {
     /// How writes to the source are stopped [default: the kind that the checklist recommends]
     #[arg(long, value_name = "KIND", value_parser = ["accounts", "server", "external"])]
@@ -95,10 +129,10 @@ pub(crate) struct OptionFlags {
     /// Compare all rows again first, instead of relying on the last round of validation
     #[arg(long)]
     recompare: bool,
-    /// Require the reverse task, or add it to a finished cutover [default: it starts where the migration can have one]
+    /// Require reverse replication [default: it starts where the migration can have one]
     #[arg(long, conflicts_with = "no_reverse")]
-    pub(crate) reverse: bool,
-    /// Start no reverse task
+    reverse: bool,
+    /// Start no reverse replication
     #[arg(long)]
     no_reverse: bool,
     /// The limit of the outage, after which the cutover undoes itself [default: 30s]
@@ -125,7 +159,6 @@ pub(crate) struct OptionFlags {
 }
 
 #[derive(Args)]
-#[group(conflicts_with_all = ["status", "forget", "abandon", "fall_back", "done"])]
 #[command(next_help_heading = "Moving the traffic")]
 #[command(group(ArgGroup::new("commands").multiple(true).args(["pause_command", "switch_command", "resume_command"])))]
 pub(crate) struct TrafficFlags {
@@ -144,27 +177,47 @@ pub(crate) struct TrafficFlags {
 }
 
 impl CutoverArgs {
+    /// The parser accepts no command line for which this is `None`.
+    pub(crate) fn subject(&self) -> Option<&Subject> {
+        Some(match &self.verb {
+            None => self.subject.as_ref()?,
+            Some(Verb::Rehearse { subject, .. } | Verb::Done { subject, .. }) => subject,
+            Some(Verb::Status(subject) | Verb::Forget(subject) | Verb::Reverse(subject)) => subject,
+            Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &takeover.subject,
+        })
+    }
+
+    /// The traffic flags of the verb. They are empty if it has none.
+    pub(crate) fn traffic_mut(&mut self) -> &mut TrafficFlags {
+        match &mut self.verb {
+            Some(Verb::Rehearse { traffic, .. }) => traffic,
+            Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &mut takeover.traffic,
+            None | Some(Verb::Status(_) | Verb::Forget(_) | Verb::Done { .. } | Verb::Reverse(_)) => &mut self.traffic,
+        }
+    }
+}
+
+impl OptionFlags {
     pub(crate) fn to_options(&self) -> CutoverOptions {
-        let flags = &self.options;
         // In the message, 0 stands for the default.
         let millis =
             |time: Option<Duration>| time.map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1));
         CutoverOptions {
-            block: flags.block.clone().unwrap_or_default(),
-            accounts: flags.accounts.clone(),
-            stop_others: flags.stop_others,
-            accept: flags.accept.clone(),
-            skip: flags.skip.clone(),
-            recompare: flags.recompare,
-            reverse: (flags.reverse || flags.no_reverse).then_some(flags.reverse),
-            rehearse: self.rehearse,
-            max_downtime_ms: millis(flags.max_downtime),
-            quiet_ms: millis(flags.quiet_time),
-            timeout_ms: millis(flags.timeout),
-            watch_ms: millis(flags.watch),
-            max_hold_ms: millis(flags.max_hold),
-            close_sessions: flags.close_sessions,
-            move_idle_transactions: flags.move_idle_transactions,
+            block: self.block.clone().unwrap_or_default(),
+            accounts: self.accounts.clone(),
+            stop_others: self.stop_others,
+            accept: self.accept.clone(),
+            skip: self.skip.clone(),
+            recompare: self.recompare,
+            reverse: (self.reverse || self.no_reverse).then_some(self.reverse),
+            rehearse: false,
+            max_downtime_ms: millis(self.max_downtime),
+            quiet_ms: millis(self.quiet_time),
+            timeout_ms: millis(self.timeout),
+            watch_ms: millis(self.watch),
+            max_hold_ms: millis(self.max_hold),
+            close_sessions: self.close_sessions,
+            move_idle_transactions: self.move_idle_transactions,
         }
     }
 }
@@ -203,8 +256,8 @@ mod tests {
         args::CtlCommand,
     };
 
-    fn parse(flags: &str) -> Option<Box<CutoverArgs>> {
-        match app::parse(shlex::split(&format!("cutover shop {flags}")).unwrap()) {
+    fn parse(words: &str) -> Option<Box<CutoverArgs>> {
+        match app::parse(shlex::split(&format!("cutover {words}")).unwrap()) {
             CtlInvocation::Once(_, CtlCommand::Cutover(args)) => Some(args),
             _ => None,
         }
@@ -212,42 +265,57 @@ mod tests {
 
     #[test]
     fn senseless_combinations_are_refused() {
-        for flags in [
-            "--dry-run --rehearse",
-            "--dry-run --abort",
-            "--status --block server",
-            "--continue --max-downtime 1s",
-            "--abandon --fall-back",
-            "--abandon --reverse",
-            "--reverse --no-reverse",
-            "--yes",
-            "--yes --forget",
-            "--yes --reverse",
-            "--yes --switch-command true",
-            "--status --switch-command true",
-            "--pause-command true",
-            "--command-timeout 1s",
-            "--max-downtime 0s",
-            "--accept everything",
-            "--done twice",
+        for words in [
+            "",
+            "status",
+            "shop abort",
+            "rehearse shop --dry-run",
+            "--dry-run abort shop",
+            "status shop --block server",
+            "continue shop --max-downtime 1s",
+            "shop --abandon --fall-back",
+            "shop --abandon --reverse",
+            "shop --reverse --no-reverse",
+            "shop --yes",
+            "forget shop --yes",
+            "shop --yes --reverse",
+            "shop --yes --switch-command true",
+            "status shop --switch-command true",
+            "shop --pause-command true",
+            "shop --command-timeout 1s",
+            "shop --max-downtime 0s",
+            "shop --accept everything",
+            "done shop",
+            "done shop twice",
         ] {
-            assert!(parse(flags).is_none(), "{flags}");
+            assert!(parse(words).is_none(), "{words}");
         }
-        let all = "--accept way-back,schema --pause-command a --switch-command b --resume-command c";
-        for flags in [all, &format!("{all} --dry-run"), "--fall-back --yes", "--abort --resume-command c"] {
-            assert!(parse(flags).is_some(), "{flags}");
+        let all = "shop --accept way-back,schema --pause-command a --switch-command b --resume-command c";
+        for words in [all, &format!("{all} --dry-run"), &format!("rehearse {all}"), "abort shop --resume-command c"] {
+            assert!(parse(words).is_some(), "{words}");
+        }
+    }
+
+    #[test]
+    fn a_task_may_have_the_name_of_a_verb() {
+        for (words, has_verb) in [("-- status", false), ("--dry-run status", false), ("status status", true)] {
+            let args = parse(words).unwrap();
+            assert_eq!((args.subject().unwrap().task.as_str(), args.verb.is_some()), ("status", has_verb), "{words}");
         }
     }
 
     #[test]
     fn a_duration_of_zero_is_not_sent_as_the_default() {
-        let options = parse("--watch 0s --no-reverse").unwrap().to_options();
+        let options = parse("shop --watch 0s --no-reverse").unwrap().options.to_options();
         assert_eq!((options.watch_ms, options.quiet_ms, options.reverse), (1, 0, Some(false)));
     }
 
     #[test]
     fn the_password_of_a_url_reaches_a_command() {
-        let commands = parse("--switch-command='URL=http://u:hush@lb ./switch'").unwrap().traffic.to_commands();
-        assert_eq!(commands.commands[&TrafficCommand::Switch], "URL=http://u:hush@lb ./switch");
+        for verb in ["", "rehearse", "continue"] {
+            let mut args = parse(&format!("{verb} shop --switch-command='URL=http://u:hush@lb ./switch'")).unwrap();
+            let commands = args.traffic_mut().to_commands();
+            assert_eq!(commands.commands[&TrafficCommand::Switch], "URL=http://u:hush@lb ./switch");
+        }
     }
 }

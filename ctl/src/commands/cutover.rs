@@ -11,15 +11,16 @@ mod traffic;
 
 use std::{
     io::{self, IsTerminal},
+    path::Path,
     time::Duration,
 };
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use dm_proto::{
     cutover::UndoCause,
     pb::{
-        self, CheckCutoverRequest, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus, OperateCutoverRequest,
-        StartCutoverRequest,
+        self, CheckCutoverRequest, CutoverOp, CutoverOptions, CutoverResponse, CutoverStage, CutoverStatus,
+        OperateCutoverRequest, StartCutoverRequest,
     },
 };
 use dm_traffic::Commands;
@@ -34,7 +35,7 @@ use self::{
 use super::{CommandOutput, Reported};
 use crate::{
     app::Globals,
-    args::cutover::CutoverArgs,
+    args::cutover::{CutoverArgs, Subject, Verb},
     files, out,
     view::{self, cutover::Page},
 };
@@ -50,10 +51,12 @@ enum Role {
     Observer,
 }
 
-pub(super) async fn run(globals: &Globals, args: &CutoverArgs) -> Result<CommandOutput> {
+pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
-    let link = Link::connect(globals, files::task_name(&args.task)?).await?;
-    let outcome = Box::pin(Invocation { globals, args, link, commands: args.traffic.to_commands() }.run()).await;
+    let commands = args.traffic_mut().to_commands();
+    let Subject { task, script_dir } = args.subject().context("name the task")?;
+    let link = Link::connect(globals, files::task_name(task)?).await?;
+    let outcome = Box::pin(Invocation { globals, args: &args, script_dir, link, commands }.run()).await;
     if let Err(error) = &outcome
         && error.is::<Refused>()
         && !globals.output.is_table()
@@ -67,6 +70,7 @@ pub(super) async fn run(globals: &Globals, args: &CutoverArgs) -> Result<Command
 struct Invocation<'a> {
     globals: &'a Globals,
     args: &'a CutoverArgs,
+    script_dir: &'a Path,
     link: Link<'a>,
     commands: Commands,
 }
@@ -74,29 +78,36 @@ struct Invocation<'a> {
 impl Invocation<'_> {
     async fn run(mut self) -> Result<CommandOutput> {
         let args = self.args;
-        if args.dry_run {
-            return self.dry_run().await;
-        }
-        let last = self.link.last().await?;
-        let operations = [
-            (args.abort, CutoverOp::AbortCutover),
-            (args.continues, CutoverOp::ContinueCutover),
-            (args.forget, CutoverOp::ForgetCutover),
-            (args.abandon, CutoverOp::AbandonCutover),
-            (args.fall_back, CutoverOp::FallBack),
-            (args.done.is_some(), CutoverOp::CommandSucceeded),
-            (args.options.reverse && !args.rehearse && last.as_ref().is_some_and(is_finished), CutoverOp::AddReverse),
-        ];
-        match (operations.into_iter().find_map(|(is_given, op)| is_given.then_some(op)), last) {
-            (None, last) if !args.status => self.start(last.map_or(0, |it| it.id)).await,
-            (_, None) => bail!(Refused(format!("task {} has no cutover", self.link.task))),
-            (None, Some(last)) => self.report(last, |it| !has_lasting_finding(it)).await,
-            (Some(op), Some(last)) => self.operate(op, last).await,
-        }
+        let op = match &args.verb {
+            None if args.dry_run => return self.dry_run(args.options.to_options()).await,
+            None if args.abandon => CutoverOp::AbandonCutover,
+            None if args.fall_back => CutoverOp::FallBack,
+            None => return self.start(args.options.to_options()).await,
+            Some(Verb::Rehearse { options, .. }) => {
+                return self.start(CutoverOptions { rehearse: true, ..options.to_options() }).await;
+            }
+            Some(Verb::Status(_)) => {
+                let last = self.existing().await?;
+                return self.report(last, |status| !has_lasting_finding(status)).await;
+            }
+            Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
+            Some(Verb::Continue(_)) => CutoverOp::ContinueCutover,
+            Some(Verb::Forget(_)) => CutoverOp::ForgetCutover,
+            Some(Verb::Done { .. }) => CutoverOp::CommandSucceeded,
+            Some(Verb::Reverse(_)) => CutoverOp::AddReverse,
+        };
+        let last = self.existing().await?;
+        self.operate(op, last).await
     }
 
-    async fn dry_run(mut self) -> Result<CommandOutput> {
-        let (mut options, mut shown) = (self.args.to_options(), String::new());
+    /// The task's last cutover, which the verb needs.
+    async fn existing(&mut self) -> Result<CutoverStatus> {
+        let last = self.link.last().await?;
+        last.ok_or_else(|| Refused(format!("task {} has no cutover", self.link.task)).into())
+    }
+
+    async fn dry_run(mut self, mut options: CutoverOptions) -> Result<CommandOutput> {
+        let mut shown = String::new();
         let (task, compare) = (self.link.task.clone(), options.recompare);
         let mut response = loop {
             let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
@@ -110,8 +121,8 @@ impl Invocation<'_> {
             (options.recompare, shown) = (false, response.waiting_for);
             sleep(COMPARE_PAUSE).await;
         };
-        let paths = scripts::write(&self.args.script_dir, &task, &mut response.scripts, None)?;
-        scripts::locate(&self.args.script_dir, &task, response.checklist.as_mut());
+        let paths = scripts::write(self.script_dir, &task, &mut response.scripts, None)?;
+        scripts::locate(self.script_dir, &task, response.checklist.as_mut());
         let checklist = response.checklist.clone().unwrap_or_default();
         (response.result, response.msg) = (checklist.ready, checklist.verdict);
         let json = CommandOutput::json(&response, "pb.CheckCutoverResponse", response.result)?;
@@ -119,12 +130,12 @@ impl Invocation<'_> {
         self.conclude(output, &response.msg, &paths)
     }
 
-    /// `previous` is the ID of the task's last cutover, or 0.
-    async fn start(mut self, previous: u64) -> Result<CommandOutput> {
+    async fn start(mut self, options: CutoverOptions) -> Result<CommandOutput> {
+        let previous = self.link.last().await?.map_or(0, |last| last.id);
         let texts = self.commands.commands.iter();
         let request = StartCutoverRequest {
             task: self.link.task.clone(),
-            options: Some(self.args.to_options()),
+            options: Some(options),
             attended: true,
             commands: texts
                 .map(|(it, text)| pb::TrafficCommand { name: it.as_str().into(), text: text.clone() })
@@ -138,11 +149,12 @@ impl Invocation<'_> {
     }
 
     async fn operate(mut self, op: CutoverOp, mut status: CutoverStatus) -> Result<CommandOutput> {
+        let command = if let Some(Verb::Done { command, .. }) = &self.args.verb { command.as_str() } else { "" };
         let mut request = OperateCutoverRequest {
             task: self.link.task.clone(),
             op: op.into(),
             id: status.id,
-            command: self.args.done.clone().unwrap_or_default(),
+            command: command.to_owned(),
             ..Default::default()
         };
         if matches!(op, CutoverOp::AbandonCutover | CutoverOp::FallBack) {
@@ -188,11 +200,11 @@ impl Invocation<'_> {
             }
         };
         let mut status = response.cutover.take().unwrap_or(status);
-        scripts::locate(&self.args.script_dir, &status.task, status.checklist.as_mut());
-        let (directory, validation) = (&self.args.script_dir, response.validation.as_ref());
+        scripts::locate(self.script_dir, &status.task, status.checklist.as_mut());
+        let (directory, validation) = (self.script_dir, response.validation.as_ref());
         let paths =
             scripts::write(directory, &status.task, &mut response.scripts, validation).unwrap_or_else(|error| {
-                say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("--status")));
+                say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("status")));
                 Vec::new()
             });
         let page = Page::new(self.globals.dmctl(), &status.task).report(&status, &response.commands, &paths);

@@ -154,8 +154,13 @@ impl Page {
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.
     pub(super) fn prose(&self, indent: usize, text: &str) -> String {
-        let text = one_line(text).replace("cutover TASK", &format!("cutover {}", self.task));
-        let text = text.replace("`dmctl ", &format!("`{} ", self.dmctl));
+        let complete = |part: &str| match part.strip_prefix("dmctl ") {
+            Some(words) => format!("{} {}", self.dmctl, words.replace(" TASK", &format!(" {}", self.task))),
+            None => part.to_owned(),
+        };
+        let text = one_line(text);
+        let (head, quoted) = text.split_at(text.find('`').unwrap_or(text.len()));
+        let text = head.to_owned() + &quoted.split('`').map(complete).collect::<Vec<_>>().join("`");
         wrap(&text, self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
     }
 
@@ -170,10 +175,7 @@ impl Page {
 
 /// For other commands, about a task that no longer exists.
 pub(crate) fn pointer(dmctl: &str, task: &str) -> String {
-    one_line(format!(
-        "Task {task} no longer exists, but its cutover does: {dmctl} cutover {} --status",
-        shell_word(task)
-    ))
+    one_line(format!("Task {task} no longer exists, but its cutover does: {dmctl} cutover status {}", shell_word(task)))
 }
 
 /// Without parts the text is empty.

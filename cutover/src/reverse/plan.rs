@@ -43,7 +43,7 @@ pub struct WayBack {
 /// `key` encrypts the passwords.
 ///
 /// A table that only the target has counts as foreign, so replication should have caught up. Under [`Reverse::Never`]
-/// the task is planned for a later `--reverse`, and [`check_late_start`] checks the privileges and runs the precheck.
+/// the task is planned for a later `cutover reverse`, and [`check_late_start`] checks the privileges and runs the precheck.
 ///
 /// # Errors
 /// A server does not answer.
@@ -171,7 +171,7 @@ fn finding(severity: Severity, (problem, command): Obstacle) -> Finding {
 
 fn summary(migration: &Migration, inverse: &Inverse) -> String {
     if migration.options.reverse == Reverse::Never {
-        return "No reverse task, as requested. `--reverse` can add it later.".to_owned();
+        return "No reverse task, as requested. `dmctl cutover reverse TASK` can add it later.".to_owned();
     }
     let name = reverse_name(migration.task.as_str());
     let mut text = format!("Task {name} will replicate the target's changes back to the source.");

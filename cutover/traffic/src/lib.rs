@@ -137,11 +137,11 @@ impl Coded for Error {
         match self {
             Self::Missing { .. } => code(
                 61590,
-                "Give all masters the same section `[cutover.TASK]`. Run the command by hand, and report it with `dmctl cutover TASK --done NAME`.",
+                "Give all masters the same section `[cutover.TASK]`. Run the command by hand, and report it with `dmctl cutover done TASK NAME`.",
             ),
             Self::Spawn { .. } | Self::Failed { .. } => code(
                 61591,
-                "Correct the command, and try it with `dmctl cutover TASK --rehearse`. If it is still outstanding, run it by hand, and report it with `dmctl cutover TASK --done NAME`.",
+                "Correct the command, and try it with `dmctl cutover rehearse TASK`. If it is still outstanding, run it by hand, and report it with `dmctl cutover done TASK NAME`.",
             ),
             Self::TimedOut { .. } => code(61592, "Make the command faster, or raise `command-timeout`."),
         }

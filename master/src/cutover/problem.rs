@@ -37,7 +37,7 @@ impl Coded for DriverProblem {
             Self::TooLarge { .. } => {
                 (61603, "Create the views and routines in the target yourself, and repeat the command.")
             }
-            Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover TASK --rehearse`."),
+            Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover rehearse TASK`."),
             Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
             Self::SeveralSources { .. } => {
                 (61901, "Cut over without a proxy, and move the traffic with --switch-command.")

@@ -297,17 +297,18 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
     let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
     let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let own = |flag: &str| format!("dmctl cutover {task}{flag}");
+    let verb = |verb: &str| format!("dmctl cutover {verb} {task}");
     let offers = |op| status.operations().any(|it| it == op);
     if status.needs_decision {
         let plan = if cutover.is_committed() { "finish" } else { "undo" };
-        advise(&format!("If nobody has changed the servers, let the leader {plan} the cutover:"), own(" --continue"));
-        advise("If you have finished or undone it by hand, delete its record:", own(" --forget"));
+        advise(&format!("If nobody has changed the servers, let the leader {plan} the cutover:"), verb("continue"));
+        advise("If you have finished or undone it by hand, delete its record:", verb("forget"));
         return steps;
     }
     if let Some(command) = cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands) {
         let msg =
             format!("The {command} command is outstanding. If its dmctl is gone, run it yourself, and report that:");
-        advise(&msg, own(&format!(" --done {command}")));
+        advise(&msg, format!("dmctl cutover done {task} {command}"));
     }
     match (&cutover.undo, cutover.stage()) {
         (None, Stage::Committed | Stage::Done) if !status.superseded => {
@@ -332,10 +333,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 advise("To go back if the target is dead:", own(" --fall-back"));
                 advise("To retire the former source:", format!("dmctl stop-task {back}"));
             } else if offers(CutoverOp::AddReverse) {
-                advise(
-                    "To keep the former source current, for as long as the target has its binlog:",
-                    own(" --reverse"),
-                );
+                advise("To keep the former source current, for as long as the target has its binlog:", verb("reverse"));
             } else if let Some(advice) = cutover.files.get(WAY_BACK).filter(|_| cutover.plan.reverse.is_none()) {
                 advise(advice, String::new());
             }
@@ -353,7 +351,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             );
         }
         (Some(Cause::TimedOut { .. }), Stage::Undone) => {
-            advise("Remove the cause or raise --max-downtime, and measure the pause:", own(" --rehearse"));
+            advise("Remove the cause or raise --max-downtime, and measure the pause:", verb("rehearse"));
         }
         (None | Some(_), _) => {}
     }

@@ -1,4 +1,4 @@
-//! What the leader checks before it accepts `--reverse`, `--fall-back` or `--abandon` on a committed cutover. Their
+//! What the leader checks before it accepts `cutover reverse`, `--fall-back` or `--abandon` on a committed cutover. Their
 //! steps are retried until they succeed, so whatever would fail them is refused here. It changes nothing.
 
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub(super) async fn possible_loss(
         lines.push(format!("To go back without a loss, run `dmctl cutover {back}` instead."));
     } else if cutover.check_reverse().is_ok() {
         lines.push(format!(
-            "To go back without a loss, run `dmctl cutover {task} --reverse` and `dmctl cutover {back}` instead."
+            "To go back without a loss, run `dmctl cutover reverse {task}` and `dmctl cutover {back}` instead."
         ));
     }
     if *cause == Cause::Abandoned {

@@ -203,14 +203,14 @@ impl Coded for Rejection {
             Self::NotSharded { .. } => (60620, ""),
             Self::NotUnlocked { .. } => (60621, "Please look at `shard-ddl-lock` again: the lock has just changed."),
             Self::CutoverRunning { .. } => {
-                (60966, "Run `dmctl cutover TASK --status`, which shows what it waits for and how to end it.")
+                (60966, "Run `dmctl cutover status TASK`, which shows what it waits for and how to end it.")
             }
             Self::CutOver { .. } => (
                 61600,
-                "Run `dmctl cutover TASK --status`, which shows the way back. To use the name for another migration, run `dmctl cutover TASK --forget`.",
+                "Run `dmctl cutover status TASK`, which shows the way back. To use the name for another migration, run `dmctl cutover forget TASK`.",
             ),
             Self::CutoverRefuses { .. } => {
-                (61601, "Run `dmctl cutover TASK --status`, which shows the commands that apply now.")
+                (61601, "Run `dmctl cutover status TASK`, which shows the commands that apply now.")
             }
             Self::RouteDiffers { .. } => (
                 61900,

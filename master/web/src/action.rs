@@ -194,15 +194,13 @@ impl Action {
             value => format!("--{option} {}", shell_word(value)),
         });
         let flags = options.chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
-        // The manual writes the mode of a cutover after its task, and before the mode's value.
-        let (name, mode) = name.strip_prefix("cutover ").map_or((*name, None), |mode| ("cutover", Some(mode)));
-        let mut positional: Vec<String> = positional.collect();
-        let value = positional.split_off(if mode.is_some() { 1 } else { positional.len() });
-        let flags = mode.map(str::to_owned).into_iter().chain(value).chain(flags);
+        // The manual writes the mode of a cutover after the task.
+        let (name, mode) = name.strip_prefix("cutover --").map_or((*name, None), |mode| ("cutover", Some(mode)));
+        let flags = mode.map(|mode| format!("--{mode}")).into_iter().chain(flags);
         let words: Vec<String> = if arguments.iter().any(|it| self.get(it).starts_with('-')) {
             flags.chain(["--".to_owned()]).chain(positional).collect()
         } else {
-            positional.into_iter().chain(flags).collect()
+            positional.chain(flags).collect()
         };
         format!("dmctl {name} {}", words.join(" "))
     }

@@ -70,7 +70,7 @@ async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
         let before = page.text("[data-clock]").await?;
         page.audit("cutover-running").await?;
         assert_ne!(page.text("[data-clock]").await?, before);
-        page.follow("[data-action='cutover --abort']").await?;
+        page.follow("[data-action='cutover abort']").await?;
         page.text("[data-cutover=Aborted]").await
     };
     tokio::try_join!(dmctl.run(&words), abort).map(drop)
@@ -78,7 +78,7 @@ async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
 
 async fn cut_over(it: &Fixture) -> Result<()> {
     let page = &it.page;
-    page.follow("[data-action='cutover --rehearse']").await?;
+    page.follow("[data-action='cutover rehearse']").await?;
     page.follow("[data-confirm]").await?;
     page.text("[data-cutover=Rehearsed]").await?;
     ensure!(!is_blocked(&it.sources[0]).await?);

@@ -25,7 +25,7 @@ async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Re
         page.expect(&["data-logout"])?;
         page.expect_none(&["data-action", "private", "password: dm"])?;
     }
-    for verb in ["pause-task", "cutover", "cutover --dry-run", "cutover --abort"] {
+    for verb in ["pause-task", "cutover", "cutover --dry-run", "cutover abort"] {
         ensure!(client.post("/dashboard/action", &[("do", verb), ("task", TASK)]).await?.status == 403, "{verb}");
     }
     for file in ["script?", "script?dry-run=on&", "validation?"] {

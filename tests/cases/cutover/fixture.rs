@@ -64,7 +64,7 @@ impl Environment {
     pub(crate) async fn cutover(&self, arguments: &str, codes: &[u64]) -> Result<Value> {
         let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
         let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
-        let line = format!("cutover --recompare {quiet_time} {timeout} {arguments}");
+        let line = format!("cutover {arguments} --recompare {quiet_time} {timeout}");
         let report = self.json(&line).await?;
         let found: Vec<u64> = blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
         ensure!(found == codes && report["result"] == codes.is_empty(), "{line}: {report}");

@@ -270,7 +270,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         );
         let first_scan = env.target.text(&scanned_at).await?;
         env.maria.execute(&[&database[1], "UPDATE t SET v = 1", "ALTER TABLE u ADD v INT"]).await?;
-        let rehearsal = format!("cutover {task} --rehearse --quiet-time 200ms {STOPPED}");
+        let rehearsal = format!("cutover rehearse {task} --quiet-time 200ms {STOPPED}");
         let report = env.json(&rehearsal).await?;
         ensure!(report["result"] == true && checklist(&report)["items"][0]["state"] == "ok", "{report}");
         ensure!(env.target.text(&scanned_at).await? == first_scan);

@@ -87,10 +87,10 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     let changes = ["INSERT INTO moved.visit VALUES (10)", "ALTER TABLE moved.visit ADD note INT", "FLUSH BINARY LOGS"];
     env.target.execute_as_root(&changes).await?;
     ensure!(application_writes(&env.target, "moved").await?);
-    succeeds(env, "cutover lib --reverse").await?;
+    succeeds(env, "cutover reverse lib").await?;
     converges(env, &env.maria).await?;
     ensure!(!application_writes(&env.maria, "lib").await?);
-    refuses(env, "cutover lib --reverse", "reverse task has been started").await?;
+    refuses(env, "cutover reverse lib", "reverse task has been started").await?;
 
     env.cutover("lib-back", &[]).await?;
     ensure!(application_writes(&env.maria, "lib").await? && !application_writes(&env.target, "moved").await?);
@@ -110,7 +110,7 @@ async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<
     let dmctl = env.cluster.dmctl();
     let fall_back = async {
         wait::until("the wait for the event", SOON, || async {
-            let status = &env.json("cutover lib --status").await?["cutover"];
+            let status = &env.json("cutover status lib").await?["cutover"];
             ensure!(status["stage"] == "Committed" && status["waitingFor"].to_string().contains("nightly"), "{status}");
             Ok(Some(()))
         })
@@ -130,7 +130,7 @@ async fn is_abandoned_after_a_purge(env: &Environment) -> Result<()> {
     env.target.execute_as_root(&["INSERT INTO moved.book VALUES (2)", "FLUSH BINARY LOGS"]).await?;
     let end: Option<Row> = env.target.root().await?.query_first("SHOW MASTER STATUS").await?;
     env.target.purge_binlogs_to(&end.and_then(|row| row.get::<String, _>(0)).context("a binlog")?).await?;
-    refuses(env, "cutover lib --reverse", "61581").await?;
+    refuses(env, "cutover reverse lib", "61581").await?;
 
     env.target.freeze()?;
     let refusal = refuses(env, "cutover lib --abandon --yes", "61582").await;

@@ -42,7 +42,7 @@ async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_repor
     ensure!(application_writes(&env.target, "moved").await?);
     env.maria.execute_as_root(&["INSERT INTO lib.audit VALUES (200, 0)"]).await?;
     wait::until("the report of the write", SOON, || async {
-        says(env, "cutover lib --status", &["60970", "`lib`.`audit`", "has changed since the cutover"]).await.map(Some)
+        says(env, "cutover status lib", &["60970", "`lib`.`audit`", "has changed since the cutover"]).await.map(Some)
     })
     .await?;
     // Either would overwrite the application's rows.

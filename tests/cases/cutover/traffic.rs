@@ -108,7 +108,7 @@ impl Shop {
     /// Returns the status when no step but the watch runs, and exactly `commands` are outstanding.
     async fn waits_for(&self, commands: Value) -> Result<Value> {
         let look = || async {
-            let answer = self.cutover(&["shop", "--status"], &[], 0).await?;
+            let answer = self.cutover(&["status", "shop"], &[], 0).await?;
             let mut steps = answer["cutover"]["steps"].as_array().into_iter().flatten();
             let is_idle = steps.all(|step| step["state"] != "running" || step["name"] == "watch");
             ensure!(is_idle && answer["cutover"]["outstandingCommands"] == commands, "{answer}");
@@ -157,7 +157,7 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
     shop.release("pause")?;
     let status = shop.waits_for(json!(["resume"])).await?;
     ensure!(status["cutover"]["cause"] == "client-gone" && status["commands"][0]["text"] == "sh record resume");
-    ensure!(shop.cutover(&["shop", "--done=resume"], &[], 0).await?["cutover"]["stage"] == "Undone");
+    ensure!(shop.cutover(&["done", "shop", "resume"], &[], 0).await?["cutover"]["stage"] == "Undone");
     shop.has_run(&["pause"])?;
 
     let dmctl = shop.hold("pause").await?;
@@ -184,11 +184,11 @@ async fn the_switch_is_retried_and_never_undone() -> Result<()> {
     ensure!(dmctl.wait_exit(LIMIT)? == Some(1));
     shop.release("switch")?;
     ensure!(shop.waits_for(json!(["switch", "resume"])).await?["cutover"]["stage"] == "Committed");
-    shop.cutover(&["shop", "--abort"], &[], 1).await?;
+    shop.cutover(&["abort", "shop"], &[], 1).await?;
     shop.has_run(&["pause", &there])?;
 
     shop.touch("fail-switch")?;
-    ensure!(shop.cutover(&["shop", "--continue"], &RECORDED, 0).await?["cutover"]["stage"] == "Done");
+    ensure!(shop.cutover(&["continue", "shop"], &RECORDED, 0).await?["cutover"]["stage"] == "Done");
     shop.has_run(&[&there, &there, "resume"])?;
 
     // The master's configuration has the commands for the way back.
@@ -241,8 +241,7 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     let operator = async {
         tokio::time::timeout(LIMIT, acknowledged.changed()).await??;
         let (source, target) = (shop.source.port(), shop.target.port());
-        for (arguments, side) in [(&["shop", "--rehearse"][..], source), (&["shop"], target), (&["shop-back"], source)]
-        {
+        for (arguments, side) in [(&["rehearse", "shop"][..], source), (&["shop"], target), (&["shop-back"], source)] {
             shop.cutover(arguments, &commands.each_ref().map(String::as_str), 0).await?;
             ensure!(Conn::new(proxy.clone()).await?.query_first("SELECT @@port").await? == Some(side));
             let n_before = acknowledged.borrow().len();

@@ -42,7 +42,7 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
         .await?;
     reader.query_drop("COMMIT").await?;
     wait::until("the end of the undo", SOON, || async {
-        let status = &env.json("cutover lib --status").await?["cutover"];
+        let status = &env.json("cutover status lib").await?["cutover"];
         ensure!(status["stage"] == "Undone" && status["cause"] == cause, "{status}");
         Ok(Some(()))
     })
@@ -85,14 +85,14 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
     };
     let undone = async {
         wait::until("the undo", SOON, || async {
-            Ok((env.json("cutover lib --status").await?["cutover"]["cause"] == "timed-out").then_some(()))
+            Ok((env.json("cutover status lib").await?["cutover"]["cause"] == "timed-out").then_some(()))
         })
         .await?;
         is_undone(&env, held, "timed-out").await
     };
     tokio::try_join!(limited, undone)?;
 
-    let rehearsal = env.cutover("lib --rehearse", &[]).await?;
+    let rehearsal = env.cutover("rehearse lib", &[]).await?;
     ensure!(rehearsal["msg"].as_str().is_some_and(|it| it.contains("Writes were paused for")), "{rehearsal}");
     is_undone(&env, reader(&env.target, "moved.book").await?, "rehearsed").await?;
 
@@ -151,7 +151,7 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
     converges(&env).await?;
     ensure!(
-        env.json("cutover lib --forget").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first"))
+        env.json("cutover forget lib").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first"))
     );
 
     // The trigger of the cutover's time no longer fits the source, which must become writable nevertheless.

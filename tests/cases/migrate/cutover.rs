@@ -93,8 +93,8 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     shop.dmctl().ok(&["stop-task", "shop-back"]).await?;
     let run = run.prints("Finished").await?;
     let status = shop.dmctl().run(&["query-status", "shop", "--output=table"]).await?;
-    ensure!(status.stdout.contains("cutover shop --status"), "{status:?}");
-    let report = shop.dmctl().run(&["cutover", "shop", "--status", "--script-dir=later", "--output=table"]).await?;
+    ensure!(status.stdout.contains("cutover status shop"), "{status:?}");
+    let report = shop.dmctl().run(&["cutover", "status", "shop", "--script-dir=later", "--output=table"]).await?;
     ensure!(
         ["Checklist of task shop", "Writes were paused for"].iter().all(|it| report.stdout.contains(it)),
         "{report:?}"

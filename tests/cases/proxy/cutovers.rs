@@ -61,7 +61,7 @@ async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
     let proxy = shop.proxy("a").await?;
     let mut application = Application::start(&[&proxy]);
     application.writes_to(&shop.source).await?;
-    for (arguments, server) in [("shop --rehearse", &shop.source), ("shop --block server --no-reverse", &shop.target)] {
+    for (arguments, server) in [("rehearse shop", &shop.source), ("shop --block server --no-reverse", &shop.target)] {
         shop.cutover(arguments).await?;
         application.writes_to(server).await?;
     }

@@ -13,7 +13,7 @@ use crate::{
 
 async fn wait_status(shop: &Shop, holds: impl Fn(&Value) -> bool) -> Result<()> {
     let reached = || async {
-        let status = shop.json("cutover shop --status").await?;
+        let status = shop.json("cutover status shop").await?;
         ensure!(holds(&status["cutover"]), "{status}");
         Ok(Some(()))
     };

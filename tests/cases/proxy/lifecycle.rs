@@ -21,7 +21,7 @@ async fn it_follows_the_leader_and_outlives_the_task_and_the_masters() -> Result
     shop.wait_proxies(&["a forwarding source"]).await?;
     shop.cutover("shop").await?;
     shop.ok("stop-task shop-back").await?;
-    shop.ok("cutover shop --forget").await?;
+    shop.ok("cutover forget shop").await?;
     for name in shop.cluster.master_names() {
         shop.cluster.process(&name)?.kill()?;
     }

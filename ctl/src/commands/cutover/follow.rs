@@ -90,7 +90,10 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
         if role == Role::Attendant && status.outage_began_at != 0 {
             let elapsed = outage_began.get_or_insert_with(Instant::now).elapsed();
             if is_open(&status) && elapsed >= Duration::from_millis(status.max_downtime_ms) {
-                say("The leader continues with the remaining steps; `--status` shows them.");
+                say(&format!(
+                    "The leader continues with the remaining steps; `{}` shows them.",
+                    link.command("status")
+                ));
                 return Ok(());
             }
         }

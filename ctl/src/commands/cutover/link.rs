@@ -43,7 +43,7 @@ const OUTCOME_UNKNOWN: Code = Code::new(
     Class::Dmctl,
     Scope::Internal,
     Level::High,
-    "Do not move the application yet. Make sure that a majority of the masters runs, and run `dmctl cutover TASK --status`.",
+    "Do not move the application yet. Make sure that a majority of the masters runs, and run `dmctl cutover status TASK`.",
 );
 
 type Master = MasterClient<TokenChannel>;
@@ -71,15 +71,15 @@ impl<'a> Link<'a> {
         Ok(Self { task, globals, master: Some(connect(globals).await?), n_failures: 0, is_authenticated: false })
     }
 
-    /// The command line of `cutover` with `flags`, for this task and cluster.
-    pub(super) fn command(&self, flags: &str) -> String {
-        format!("{} cutover {} {flags}", self.globals.dmctl(), shell_word(&self.task))
+    /// The command line of `cutover` with `verb`, for this task and cluster.
+    pub(super) fn command(&self, verb: &str) -> String {
+        format!("{} cutover {verb} {}", self.globals.dmctl(), shell_word(&self.task))
     }
 
     /// The error for a cutover that dmctl leaves while it may still be running.
     pub(super) fn outcome_unknown(&self, reason: &str) -> anyhow::Error {
         let report = Report::new(OUTCOME_UNKNOWN, Retry::Never, "the outcome of the cutover is unknown");
-        let fix = OUTCOME_UNKNOWN.workaround.replace("dmctl cutover TASK --status", &self.command("--status"));
+        let fix = OUTCOME_UNKNOWN.workaround.replace("dmctl cutover status TASK", &self.command("status"));
         let reason = printable(&error_text::parse_or_plain(reason).message);
         anyhow!(report.with_cause(reason).with_workaround(fix).to_string())
     }

@@ -81,7 +81,7 @@ impl CutoverNews {
         let mut lines = Vec::new();
         if !is_running(cutover) || cutover.needs_decision {
             let advice = cutover.next_steps.iter().flat_map(|it| [&it.msg, &it.command]).flat_map(|text| text.lines());
-            let report = format!("The report: {dmctl} cutover {} --status", shell_word(&cutover.task));
+            let report = format!("The report: {dmctl} cutover status {}", shell_word(&cutover.task));
             let text: Vec<_> =
                 [cutover.summary.clone()].into_iter().chain(advice.map(command)).chain([report]).collect();
             lines.push((
@@ -110,7 +110,7 @@ impl CutoverNews {
 /// The status line of a running cutover.
 pub(super) fn status_text(cutover: &CutoverStatus, dmctl: &str) -> String {
     let step = cutover.steps.iter().find(|step| step.state() == Some(StepState::Running));
-    let status = format!("{dmctl} cutover {} --status", shell_word(&cutover.task));
+    let status = format!("{dmctl} cutover status {}", shell_word(&cutover.task));
     printable(&match (cutover.outstanding_commands.first(), step) {
         _ if cutover.needs_decision => format!("needs a decision: {status}"),
         (Some(command), _) => format!("waits for the {command} command: {status}"),

@@ -67,7 +67,7 @@ pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Outpu
             Err(error) => error,
             ended => return ended,
         };
-        let status = dmctl.json(&["cutover", args[1], "--status"]).await.unwrap_or_default()["cutover"].take();
+        let status = dmctl.json(&["cutover", "status", args[1]]).await.unwrap_or_default()["cutover"].take();
         Err(error.context(format!("the cutover is {} and waits for {}", status["stage"], status["waitingFor"])))
     })
 }

@@ -70,7 +70,7 @@ fn a_needed_decision_leads_the_overview_and_has_two_buttons() {
     let operations = [CutoverOp::ContinueCutover, CutoverOp::ForgetCutover, CutoverOp::FallBack];
     let stuck = pb::CutoverStatus { needs_decision: true, ..cutover(CutoverStage::Committed, &operations) };
     let html = tab(&frame(""), stuck.clone(), None);
-    assert_eq!(buttons(&html), ["--continue", "--forget"]);
+    assert_eq!(buttons(&html), ["continue", "forget"]);
     assert!(html.contains("let the leader finish") && html.contains("cutover-id=7") && html.contains("data-script"));
 
     let viewer = tab(&Frame { allows: Box::new(|_| false), ..frame("") }, stuck.clone(), None);
@@ -91,7 +91,7 @@ fn only_the_newest_checklist_offers_the_cutover() {
     let moved_back = pb::CutoverStatus { superseded: true, ..cutover(CutoverStage::Done, &[]) };
     for last in [refused, moved_back] {
         assert_eq!(buttons(&tab(&frame(""), last.clone(), Some(at(1_000)))), ["--dry-run"]);
-        assert_eq!(buttons(&tab(&frame(""), last, Some(at(3_000)))), ["--dry-run", "--rehearse", ""]);
+        assert_eq!(buttons(&tab(&frame(""), last, Some(at(3_000)))), ["--dry-run", "rehearse", ""]);
     }
 }
 

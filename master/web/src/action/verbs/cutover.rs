@@ -34,7 +34,7 @@ pub static DRY_RUN: Verb = Verb {
 };
 
 pub static REHEARSE: Verb = Verb {
-    name: "cutover --rehearse",
+    name: "cutover rehearse",
     label: "Rehearse",
     arguments: &["task"],
     options: OPTIONS,
@@ -63,7 +63,7 @@ pub static CUTOVER: Verb = Verb {
 };
 
 pub static ABORT: Verb = Verb {
-    name: "cutover --abort",
+    name: "cutover abort",
     label: "Abort",
     arguments: &["task"],
     options: &[],
@@ -76,7 +76,7 @@ pub static ABORT: Verb = Verb {
 };
 
 pub static CONTINUE: Verb = Verb {
-    name: "cutover --continue",
+    name: "cutover continue",
     label: "Continue",
     arguments: &["task"],
     options: &[],
@@ -89,7 +89,7 @@ pub static CONTINUE: Verb = Verb {
 };
 
 pub static FORGET: Verb = Verb {
-    name: "cutover --forget",
+    name: "cutover forget",
     label: "Forget",
     arguments: &["task"],
     options: &[],
@@ -128,7 +128,7 @@ pub static FALL_BACK: Verb = Verb {
 };
 
 pub static ADD_REVERSE: Verb = Verb {
-    name: "cutover --reverse",
+    name: "cutover reverse",
     label: "Start reverse task",
     arguments: &["task"],
     options: &[],
@@ -142,7 +142,7 @@ pub static ADD_REVERSE: Verb = Verb {
 };
 
 pub static COMMAND_DONE: Verb = Verb {
-    name: "cutover --done",
+    name: "cutover done",
     label: "Report as done",
     arguments: &["task", "command"],
     options: &[],
