@@ -6,6 +6,7 @@
 mod accounts;
 mod definitions;
 mod fingerprint;
+mod object_plan;
 mod objects;
 mod problem;
 mod program;
@@ -30,6 +31,7 @@ pub use self::{
     accounts::application_hashes,
     definitions::check_object,
     fingerprint::Fingerprint,
+    object_plan::{Adoption, ObjectPlan},
     program::{create, remove},
     proxies::review_proxies,
     settings::session_differences,
