@@ -204,7 +204,7 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         let large = pb::StartTaskRequest { task: "x".repeat(1 << 20), ..pb::StartTaskRequest::default() };
         let status = client.start_task(large).await.unwrap_err();
         assert!(status.message().starts_with("[code=60316"), "{status}");
-        let online = pb::OfflineMemberRequest { r#type: "worker".into(), name: "w1".into() };
+        let online = pb::OfflineMemberRequest { r#type: "worker".into(), name: "w1".into(), ..Default::default() };
         assert!(client.offline_member(online).await.unwrap().into_inner().msg.starts_with("[code=46005"));
 
         put_task(&masters, "s1").await;

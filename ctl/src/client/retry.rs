@@ -104,11 +104,15 @@ macro_rules! answers {
 }
 
 answers!(
+    ChangeAccessResponse,
     CheckCutoverResponse,
     CheckTaskResponse,
     CommonWorkerResponse,
     CutoverResponse,
     DrainWorkerResponse,
+    EncryptResponse,
+    ExplainResponse,
+    GetCfgResponse,
     GetValidationErrorResponse,
     GetValidationStatusResponse,
     ListAccessResponse,
@@ -116,7 +120,9 @@ answers!(
     ListConfigsResponse,
     ListCutoversResponse,
     ListMemberResponse,
+    OfflineMemberResponse,
     OperateLeaderResponse,
+    OperateValidationErrorResponse,
     QueryStatusListResponse,
     RebalanceResponse,
     ShowDdlLocksResponse,
@@ -124,6 +130,8 @@ answers!(
     StartTaskResponse,
     ThrottleResponse,
     TransferSourceResponse,
+    UnlockDdlLockResponse,
+    UpdateTaskResponse,
     ValidationReportResponse
 );
 
@@ -141,10 +149,12 @@ macro_rules! answers_per_source {
 answers_per_source!(
     HandleErrorResponse,
     OperateRelayResponse,
+    OperateSchemaResponse,
     OperateSourceResponse,
     OperateTableResponse,
     OperateTaskResponse,
     OperateWorkerRelayResponse,
+    PurgeWorkerRelayResponse,
     StopValidationResponse,
     UpdateValidationResponse
 );

@@ -7,6 +7,7 @@ use super::{CommandOutput, ask, ask_idempotent};
 use crate::{
     app::Globals,
     args::access::{AccessSubcommand, AuditArgs},
+    client::retry,
     view,
 };
 
@@ -25,7 +26,13 @@ pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<
         AccessSubcommand::Revoke { name } => (format!("Revoked {name}."), of(AccessOp::RevokeAccess, name)),
         AccessSubcommand::Disable { .. } => ("Removed all rules.".to_owned(), of(AccessOp::ClearAccess, String::new())),
     };
-    let response = ask(globals, request.clone(), async |master, request| master.change_access(request).await).await?;
+    // The masters store only the digest of a token, so they cannot return the token again.
+    let response = if request.op() == AccessOp::CreateToken {
+        ask(globals, request.clone(), async |master, request| master.change_access(request).await).await?
+    } else {
+        let request = ChangeAccessRequest { request_id: retry::request_id(), ..request.clone() };
+        ask_idempotent(globals, request, async |master, request| master.change_access(request).await).await?
+    };
     let json = CommandOutput::json(&response, "pb.ChangeAccessResponse", response.result)?;
     Ok(json.or_view(globals, || view::access::change(&request, &response, &done)))
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 
-use super::{CommandOutput, ask};
+use super::{CommandOutput, ask_idempotent};
 use crate::{
     app::Globals,
     args::{BinlogSchema, OperateSchema},
@@ -29,7 +29,8 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
         BinlogSchema::Delete { task, database, table } => (SchemaOp::RemoveSchema, task, database, table),
     };
     let request = OperateSchemaRequest { op: op.into(), task: files::task_name(&task)?, database, table, ..request };
-    let response = ask(globals, request, async |master, request| master.operate_schema(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_schema(request).await).await?;
     let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)?;
     Ok(json.or_view(globals, || match op {

@@ -5,7 +5,7 @@ mod folder;
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{CommandOutput, connect, operate_source, rpc, suggest_task, task::update_task};
+use super::{CommandOutput, ask_idempotent, operate_source, suggest_task, task::update_task};
 use crate::{
     app::{self, Globals},
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},
@@ -57,8 +57,8 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
         bail!("`{file}` is one argument too many: only `config task update` and `config source update` take a file");
     }
     let Some(name) = args.name else { bail!("give the name of the {} to show", noun(kind)) };
-    let mut client = connect(globals).await?;
-    let mut response = rpc(client.get_cfg(GetCfgRequest { r#type: kind.into(), name: name.clone() }).await)?;
+    let request = GetCfgRequest { r#type: kind.into(), name: name.clone() };
+    let mut response = ask_idempotent(globals, request, async |master, request| master.get_cfg(request).await).await?;
     if kind == CfgType::TaskType && !response.result {
         suggest_task(globals, &name).await;
     }

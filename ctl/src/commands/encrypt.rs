@@ -6,13 +6,13 @@ use anyhow::{Context, Result, bail, ensure};
 use console::Term;
 use dm_proto::pb::EncryptRequest;
 
-use super::{CommandOutput, ask};
+use super::{CommandOutput, ask_idempotent};
 use crate::app::Globals;
 
 pub(super) async fn run(globals: &Globals, plaintext: Option<String>) -> Result<CommandOutput> {
     let plaintext = plaintext.map_or_else(read_password, Ok)?;
     let request = EncryptRequest { plaintext };
-    let response = ask(globals, request, async |master, request| master.encrypt(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| master.encrypt(request).await).await?;
     if !response.result {
         bail!(response.msg);
     }

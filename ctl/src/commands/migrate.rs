@@ -180,7 +180,7 @@ impl MigrationRun {
 
     async fn start(&mut self, master: &mut Master, intent: Intent, has_checkpoint: bool) -> Result<Start> {
         self.screen.activity("Starting");
-        let stored = submit::stored_files(master).await?;
+        let stored = submit::stored_files(&self.globals, master).await?;
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
         let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
         // Starting the original task beside the reverse task would send changes round in a circle.
@@ -192,22 +192,22 @@ impl MigrationRun {
         }
         let start = if is_reversed { Start::Resume } else { start::decide(&self.migration, intent, history)? };
         if start != Start::Resume {
-            submit::remove(master, &self.migration, &stored).await?;
+            submit::remove(&self.globals, &self.migration, &stored).await?;
         }
         // Only now, because a worker would at once run the task that was refused or removed above.
         self.start_worker(master).await?;
         if start != Start::Resume {
             self.screen.activity("Checking");
-            submit::create(master, &self.migration, start, &self.screen).await?;
+            submit::create(&self.globals, &self.migration, start, &self.screen).await?;
             if self.cutover.take().is_some() && start != Start::TakeOver {
                 submit::forget_cutovers(master, &self.migration).await?;
             }
         } else if !is_reversed {
             let mut file = None;
             if self.local.is_some() {
-                file = submit::update_logins(master, &self.migration, &stored).await?;
+                file = submit::update_logins(&self.globals, &self.migration, &stored).await?;
             }
-            submit::update_limits(master, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
+            submit::update_limits(&self.globals, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
         }
         Ok(start)
     }

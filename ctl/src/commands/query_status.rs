@@ -7,7 +7,7 @@ use anyhow::Result;
 use console::Term;
 use dm_proto::pb::{ExplainRequest, QueryStatusListRequest, QueryStatusListResponse};
 
-use super::{CommandOutput, ask, ask_idempotent, finished_migrations, suggest_task};
+use super::{CommandOutput, ask_idempotent, finished_migrations, suggest_task};
 use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
 pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<CommandOutput> {
     let task = task.map(files::task_name).transpose()?.unwrap_or_default();
     let request = ExplainRequest { task: task.clone(), sources: globals.sources.clone() };
-    let response = ask(globals, request, async |master, request| master.explain(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| master.explain(request).await).await?;
     if !response.result {
         suggest_task(globals, &task).await;
     }

@@ -3,10 +3,11 @@
 use anyhow::Result;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
 
-use super::{CommandOutput, ask, ask_idempotent};
+use super::{CommandOutput, ask_idempotent};
 use crate::{
     app::Globals,
     args::{LockCommand, ShardDdlLock, ShowLocks, UnlockAction, UnlockArgs},
+    client::retry,
     files,
     view::{self, outcome},
 };
@@ -44,8 +45,10 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         gone: args.gone,
         drop_data: args.drop_data,
         dry_run: args.dry_run,
+        request_id: retry::request_id(),
     };
-    let response = ask(globals, request, async |master, request| master.unlock_ddl_lock(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.unlock_ddl_lock(request).await).await?;
     let done =
         if args.dry_run { outcome::DRY_RUN } else { "Unlock applied. Check the result with: dmctl shard-ddl-lock" };
     let json = CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)?;

@@ -119,7 +119,8 @@ async fn operate(globals: &Globals, op: ValidationErrOp, args: DifferenceChoice,
         err_id: args.id.unwrap_or_default(),
     };
     let response =
-        ask(globals, request, async |master, request| master.operate_validation_error(request).await).await?;
+        ask_idempotent(globals, request, async |master, request| master.operate_validation_error(request).await)
+            .await?;
     let json = CommandOutput::json(&response, "pb.OperateValidationErrorResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }

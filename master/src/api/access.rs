@@ -12,7 +12,7 @@ use dm_proto::{
 };
 use dm_state::{Command, Rejection, command::ChangeAccess};
 
-use super::{ApiError, StateView, backup};
+use super::{ApiError, StateView, backup, client_seq};
 use crate::{authorization::members::with_certificates, context::Context, leader_state::LeaderState};
 
 const DEFAULT_LIMIT: u32 = 50;
@@ -25,12 +25,16 @@ pub(crate) async fn change(
     let token = if request.op() == AccessOp::CreateToken { new_token(rand::random()) } else { String::new() };
     let change = parse(context, &request, &token).map_err(Rejection::from)?;
     let state = leading.read().await?;
+    // Only the digest of a token is stored, so a repeated request could not return the token.
+    let client = client_seq(&request.request_id).filter(|_| token.is_empty());
+    if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
+        return Ok(pb::ChangeAccessResponse { result: true, ..Default::default() });
+    }
     let members = with_certificates(context, &state).await;
     let members::Plan { changes, mut notes } =
         members::plan(state.access_rules(), change, &members).map_err(Rejection::from)?;
-    leading
-        .propose(Command::ChangeAccess(ChangeAccess { changes, key: Digest::of(&new_token(rand::random())) }))
-        .await?;
+    let command = Command::ChangeAccess(ChangeAccess { changes, key: Digest::of(&new_token(rand::random())) });
+    leading.cluster.propose_once(leading.token, client, command).await?;
     if context.access.policy(&state).is_open() && !context.access.policy(&context.cluster.local()).is_open() {
         notes.push("Access control is now on: every client needs a token or a certificate with a role.".to_owned());
     }

@@ -11,13 +11,13 @@ use dm_proto::{
 };
 use dm_raft::node::{Leadership, SlowDisk};
 use dm_state::{
-    Command, State,
+    ClientSeq, Command, State,
     command::{DetachProxies, RetireMaster, RetireWorker},
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::{ApiError, StateView, placement};
+use super::{ApiError, StateView, client_seq, placement};
 use crate::{
     authorization::Caller,
     cluster::client_address,
@@ -156,24 +156,28 @@ pub(crate) async fn offline(
     leading: &Arc<LeaderState>,
     request: pb::OfflineMemberRequest,
 ) -> Result<(), ApiError> {
+    let (state, client) = (leading.read().await?, client_seq(&request.request_id));
+    if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
+        return Ok(());
+    }
     let done = match request.r#type.as_str() {
-        "worker" => offline_worker(leading, &request.name).await,
-        "master" => offline_master(context, leading, &request.name).await,
-        "proxy" => offline_proxy(leading, request.name).await,
+        "worker" => offline_worker(leading, &request.name, client).await,
+        "master" => offline_master(context, leading, &request).await,
+        "proxy" => offline_proxy(leading, request.name, client).await,
         other => Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker, proxy" }),
     };
     Ok(done?)
 }
 
-async fn offline_worker(leading: &LeaderState, name: &str) -> Result<(), Error> {
+async fn offline_worker(leading: &LeaderState, name: &str, client: Option<ClientSeq>) -> Result<(), Error> {
     let name =
         WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })?;
-    leading.propose(Command::RetireWorker(RetireWorker { name })).await?;
+    leading.cluster.propose_once(leading.token, client, Command::RetireWorker(RetireWorker { name })).await?;
     Ok(())
 }
 
 /// Removes the silent processes of this name.
-async fn offline_proxy(leading: &LeaderState, name: String) -> Result<(), Error> {
+async fn offline_proxy(leading: &LeaderState, name: String, client: Option<ClientSeq>) -> Result<(), Error> {
     let state = leading.read().await?;
     let named = state.routes().flat_map(|route| &route.proxies).filter(|it| it.name == name);
     let (heard, silent): (Vec<_>, Vec<_>) = named.partition(|it| leading.proxies.hears(it));
@@ -181,15 +185,19 @@ async fn offline_proxy(leading: &LeaderState, name: String) -> Result<(), Error>
         return Err(if heard.is_empty() { Error::ProxyUnknown { name } } else { Error::ProxyRuns { name } });
     }
     let instances = silent.into_iter().map(|it| it.instance_uuid.clone()).collect();
-    leading.propose(Command::DetachProxies(DetachProxies { instances })).await?;
+    leading.cluster.propose_once(leading.token, client, Command::DetachProxies(DetachProxies { instances })).await?;
     Ok(())
 }
 
 /// Removes the master from the Raft group first, so that it cannot vote any more, and then from the address book. Both
 /// steps may be repeated: the next request completes one that has ended between them.
-async fn offline_master(context: &Context, leading: &LeaderState, name: &str) -> Result<(), Error> {
-    let name =
-        MasterName::parse(name).map_err(|_| Error::BadArgument { what: "master name", text: name.to_owned() })?;
+async fn offline_master(
+    context: &Context,
+    leading: &LeaderState,
+    request: &pb::OfflineMemberRequest,
+) -> Result<(), Error> {
+    let name = MasterName::parse(request.name.as_str())
+        .map_err(|_| Error::BadArgument { what: "master name", text: request.name.clone() })?;
     let state = leading.read().await?;
     let member = leading.cluster.member_named(&name);
     if state.master(&name).is_none() && member.is_none() {
@@ -204,12 +212,13 @@ async fn offline_master(context: &Context, leading: &LeaderState, name: &str) ->
             return Err(Error::NoMajorityLeft { name, n_alive: rest.n_alive, n_voters: rest.n_voters });
         }
         if name == context.name {
-            return hand_over_and_offline(context, leading, &name).await;
+            return hand_over_and_offline(context, leading, request.clone()).await;
         }
         leading.cluster.node().remove_member(node).await?;
     }
     if state.master(&name).is_some() {
-        leading.propose(Command::RetireMaster(RetireMaster { name })).await?;
+        let client = client_seq(&request.request_id);
+        leading.cluster.propose_once(leading.token, client, Command::RetireMaster(RetireMaster { name })).await?;
     }
     Ok(())
 }
@@ -259,7 +268,11 @@ impl Rest {
 }
 
 /// A leader does not remove itself: it transfers the leadership, and the next leader removes it.
-async fn hand_over_and_offline(context: &Context, leading: &LeaderState, name: &MasterName) -> Result<(), Error> {
+async fn hand_over_and_offline(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::OfflineMemberRequest,
+) -> Result<(), Error> {
     let node = leading.cluster.node();
     let to = node.best_successor(&evict::evicted_nodes(&leading.cluster)).ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
@@ -273,7 +286,6 @@ async fn hand_over_and_offline(context: &Context, leading: &LeaderState, name: &
         },
         Ok(Err(_)) | Err(_) => return Err(Error::LeadershipLost),
     };
-    let request = pb::OfflineMemberRequest { r#type: "master".to_owned(), name: name.to_string() };
     let answer = MasterClient::new(context.channel(&next)?)
         .offline_member(marked(context, &Caller::master(context), request))
         .await;

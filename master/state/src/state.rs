@@ -89,7 +89,12 @@ impl State {
 
     /// Whether the command of this request was applied and not rejected. [`clients`] says how long that is remembered.
     pub fn has_carried_out(&self, request: &crate::ClientSeq) -> bool {
-        self.clients.known(request).is_some_and(|reply| reply.rejection().is_none())
+        self.reply_to(request).is_some()
+    }
+
+    /// The reply to a request that [was carried out](Self::has_carried_out).
+    pub fn reply_to(&self, request: &crate::ClientSeq) -> Option<crate::Reply> {
+        self.clients.known(request).filter(|reply| reply.rejection().is_none())
     }
 
     /// The plain form, for a snapshot.

@@ -471,6 +471,14 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
     ensure!(repeated.result && repeated.sources.len() == 1 && repeated.sources[0].result, "{repeated:?}");
     has_code(&master.start_task(start("another start")).await?.into_inner().msg, 46014)?;
 
+    // The repetition of the first update must not undo the second one.
+    for (id, comment, has_changes) in [("one", 1, true), ("two", 2, true), ("one", 1, false), ("three", 2, false)] {
+        let task = format!("{task}\n# {comment}\n");
+        let request = pb::UpdateTaskRequest { task, dry_run: false, request_id: id.into() };
+        let answer = master.update_task(request).await?.into_inner();
+        ensure!(answer.result && answer.changes.is_empty() != has_changes, "{id}: {answer:?}");
+    }
+
     for (id, expected) in [("stop", true), ("stop", true), ("another stop", false)] {
         let answer = master.operate_task(stop(id)).await?.into_inner();
         ensure!(answer.result == expected, "{id}: {answer:?}");

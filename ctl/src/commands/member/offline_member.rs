@@ -6,7 +6,8 @@ use dm_proto::pb::OfflineMemberRequest;
 use crate::{
     app::Globals,
     args::OfflineMember,
-    commands::{CommandOutput, ask},
+    client::retry,
+    commands::{CommandOutput, ask_idempotent},
     out,
     view::outcome,
 };
@@ -20,8 +21,9 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         (false, false) => bail!("should give one of --master and --worker"),
     };
     let done = format!("Removed {kind} {} from the cluster.", args.name);
-    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
-    let response = ask(globals, request, async |master, request| master.offline_member(request).await).await?;
+    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name, request_id: retry::request_id() };
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.offline_member(request).await).await?;
     let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
     if !answer.ok {
         if !globals.output.is_table() {

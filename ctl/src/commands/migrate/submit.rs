@@ -22,8 +22,10 @@ use dm_runtime::token::TokenChannel;
 
 use super::screen::{Screen, printable};
 use crate::{
+    app::Globals,
     args::migrate::MigrateLimits,
-    commands::{cutover, rpc, task::check_task::follow_precheck},
+    client::retry,
+    commands::{ask_idempotent, cutover, rpc, task::check_task::follow_precheck},
     files::inline_tls,
     view,
 };
@@ -43,22 +45,25 @@ pub(super) async fn task_names(master: &mut Master) -> Option<BTreeSet<String>> 
 }
 
 /// The files contain passwords, so the audit log records this as an export, unless the cluster is empty.
-pub(super) async fn stored_files(master: &mut Master) -> Result<ListConfigsResponse> {
+pub(super) async fn stored_files(globals: &Globals, master: &mut Master) -> Result<ListConfigsResponse> {
     if all_sources(master).await.is_some_and(|sources| sources.is_empty()) {
         return Ok(ListConfigsResponse::default());
     }
-    let response = rpc(master.list_configs(ListConfigsRequest {}).await)?;
+    let request = ListConfigsRequest {};
+    let response = ask_idempotent(globals, request, async |master, request| master.list_configs(request).await).await?;
     accepted(response.result, &response.msg)?;
     Ok(response)
 }
 
 /// Removes the task and the sources of an earlier run. A source that a person has created is left alone.
-pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &ListConfigsResponse) -> Result<()> {
+pub(super) async fn remove(globals: &Globals, migration: &Migration, stored: &ListConfigsResponse) -> Result<()> {
     if stored.tasks.contains_key(&migration.name) {
         // The old target may be gone. Otherwise, the new task's takeover fences the old owner.
         let (op, name) = (TaskOp::Delete.into(), migration.name.clone());
+        let request =
+            OperateTaskRequest { op, name, force: true, request_id: retry::request_id(), ..Default::default() };
         let response =
-            rpc(master.operate_task(OperateTaskRequest { op, name, force: true, ..Default::default() }).await)?;
+            ask_idempotent(globals, request, async |master, request| master.operate_task(request).await).await?;
         accepted(response.result, &response.msg)?;
     }
     let is_ours = |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
@@ -66,9 +71,7 @@ pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &
     if source_id.is_empty() {
         return Ok(());
     }
-    let request = OperateSourceRequest { op: SourceOp::StopSource.into(), source_id, ..Default::default() };
-    let response = rpc(master.operate_source(request).await)?;
-    accepted(response.result, &response.msg)
+    operate_sources(globals, SourceOp::StopSource, OperateSourceRequest { source_id, ..Default::default() }).await
 }
 
 /// Deletes the records of an earlier migration's cutovers, in both directions.
@@ -84,7 +87,7 @@ pub(super) async fn forget_cutovers(master: &mut Master, migration: &Migration) 
 }
 
 /// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in the cluster.
-pub(super) async fn create(master: &mut Master, migration: &Migration, start: Start, screen: &Screen) -> Result<()> {
+pub(super) async fn create(globals: &Globals, migration: &Migration, start: Start, screen: &Screen) -> Result<()> {
     let files = migration.files(Passwords::Include);
     let sources: Vec<String> = files.sources.iter().map(|file| inline_tls(file)).collect::<Result<_>>()?;
     let request = StartTaskRequest {
@@ -93,19 +96,18 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
         take_over: start != Start::Copy,
         // Never adopts a checkpoint of the original DM: `start-task` shows that plan first.
         shown_plan: Some(String::new()),
+        request_id: retry::request_id(),
         ..StartTaskRequest::default()
     };
-    operate_sources(master, SourceOp::StartSource, sources.clone()).await?;
-    let show =
-        |progress: CheckProgressResponse| screen.steps("Checking", progress.finished_steps, progress.known_steps);
-    let response =
-        Box::pin(follow_precheck(master.clone(), &migration.name, start_task(master, request), show)).await?;
+    let sources = OperateSourceRequest { config: sources, ..Default::default() };
+    operate_sources(globals, SourceOp::StartSource, sources.clone()).await?;
+    let response = Box::pin(start_task(globals, &migration.name, request, screen)).await?;
     if !response.check_result.is_empty() {
         screen.print("Checks", &view::precheck::findings(&response.check_result));
     }
     if !response.result {
         // If this fails, the next attempt removes them.
-        let _left = operate_sources(master, SourceOp::StopSource, sources).await;
+        let _left = operate_sources(globals, SourceOp::StopSource, sources).await;
         accepted(response.msg.is_empty(), &response.msg)?;
         bail!("the precheck has failed, and nothing was copied\nFix the problems above, then run the same command.");
     }
@@ -116,22 +118,35 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
 }
 
 /// A new cluster refuses a shard merge until its leader has raised the cluster version, shortly after the start.
-async fn start_task(master: &mut Master, request: StartTaskRequest) -> Result<StartTaskResponse> {
+async fn start_task(
+    globals: &Globals,
+    name: &str,
+    request: StartTaskRequest,
+    screen: &Screen,
+) -> Result<StartTaskResponse> {
     const CLUSTER_VERSION_TOO_LOW: u32 = 60418;
     const N_RETRIES: u32 = 20;
+    let show =
+        |progress: CheckProgressResponse| screen.steps("Checking", progress.finished_steps, progress.known_steps);
+    let send = async || {
+        ask_idempotent(globals, request.clone(), async |master, request| {
+            follow_precheck(master.clone(), name, master.start_task(request), show).await
+        })
+        .await
+    };
     for _ in 0..N_RETRIES {
-        let response = rpc(master.start_task(request.clone()).await)?;
+        let response = send().await?;
         if error_text::code(&response.msg) != Some(CLUSTER_VERSION_TOO_LOW) {
             return Ok(response);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    rpc(master.start_task(request).await)
+    send().await
 }
 
 /// Passes on users, passwords, certificates and replicas that have changed since the last run. Returns the new task file, if any.
 pub(super) async fn update_logins(
-    master: &mut Master,
+    globals: &Globals,
     migration: &Migration,
     stored: &ListConfigsResponse,
 ) -> Result<Option<String>> {
@@ -141,28 +156,32 @@ pub(super) async fn update_logins(
         let stored = stored.sources.get(&source.id);
         let with_replica = stored.and_then(|file| with_read_replica_of(file, source));
         if let Some(file) = updated(with_replica.as_ref().or(stored), fresh)?.or(with_replica) {
-            operate_sources(master, SourceOp::UpdateSource, vec![file]).await?;
+            let source = OperateSourceRequest { config: vec![file], ..Default::default() };
+            operate_sources(globals, SourceOp::UpdateSource, source).await?;
         }
     }
     let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else { return Ok(None) };
-    update_task(master, task.clone()).await?;
+    update_task(globals, task.clone()).await?;
     Ok(Some(task))
 }
 
 /// Applies the given flags to the `stored` task file. Limits without a flag keep their values.
-pub(super) async fn update_limits(master: &mut Master, stored: &str, limits: &MigrateLimits) -> Result<()> {
+pub(super) async fn update_limits(globals: &Globals, stored: &str, limits: &MigrateLimits) -> Result<()> {
     let (task, _) = throttle::edit_file(stored, |throttle| limits.apply(throttle))?;
-    if task == stored { Ok(()) } else { update_task(master, task).await }
+    if task == stored { Ok(()) } else { update_task(globals, task).await }
 }
 
-async fn update_task(master: &mut Master, task: String) -> Result<()> {
-    let response = rpc(master.update_task(UpdateTaskRequest { task, dry_run: false }).await)?;
+async fn update_task(globals: &Globals, task: String) -> Result<()> {
+    let request = UpdateTaskRequest { task, dry_run: false, request_id: retry::request_id() };
+    let response = ask_idempotent(globals, request, async |master, request| master.update_task(request).await).await?;
     accepted(response.result, &response.msg)
 }
 
-async fn operate_sources(master: &mut Master, op: SourceOp, config: Vec<String>) -> Result<()> {
-    let request = OperateSourceRequest { op: op.into(), config, ..OperateSourceRequest::default() };
-    let response = rpc(master.operate_source(request).await)?;
+/// `sources` names the sources, or has their files.
+async fn operate_sources(globals: &Globals, op: SourceOp, sources: OperateSourceRequest) -> Result<()> {
+    let request = OperateSourceRequest { op: op.into(), request_id: retry::request_id(), ..sources };
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.operate_source(request).await).await?;
     accepted(response.result, &response.msg)
 }
 

@@ -6,9 +6,10 @@ use dm_proto::{
     validation::ShownVerdict,
 };
 
-use super::{screen::labelled, submit::Master};
+use super::screen::labelled;
 use crate::{
-    commands::rpc,
+    app::Globals,
+    commands::ask_idempotent,
     out,
     view::{self, validation::summary},
 };
@@ -45,15 +46,18 @@ impl Validated {
 ///
 /// # Errors
 /// The target differs from the source, or the result cannot be read.
-pub(super) async fn of_copy(master: &mut Master, task: &str) -> Result<String> {
+pub(super) async fn of_copy(globals: &Globals, task: &str) -> Result<String> {
     let request = GetValidationStatusRequest { task_name: task.to_owned(), ..Default::default() };
-    let status = rpc(master.get_validation_status(request).await)?;
+    let status =
+        ask_idempotent(globals, request, async |master, request| master.get_validation_status(request).await).await?;
     ensure!(status.result, "{}", view::error::render(&status.msg));
     let text = summary(&status.validators);
     if is_valid(&status.validators) {
         return Ok(labelled("Validated", &text));
     }
-    let report = rpc(master.validation_report(ValidationReportRequest { task_name: task.to_owned() }).await)?;
+    let request = ValidationReportRequest { task_name: task.to_owned() };
+    let report =
+        ask_idempotent(globals, request, async |master, request| master.validation_report(request).await).await?;
     out::line(&view::report::text(&report));
     ensure!(report.verdict() != Some(ShownVerdict::Different), "the copy is complete, but differs from the source");
     Ok(labelled("Incomplete", &text))

@@ -63,7 +63,7 @@ impl MigrationRun {
                     match update.phase {
                         Phase::Finished => {
                             self.screen.print(update.phase.label(), &update.text);
-                            return validated::of_copy(&mut master, &name).await;
+                            return validated::of_copy(&self.globals, &name).await;
                         }
                         Phase::Failed if self.migration.copy_only && self.local.is_some() => {
                             bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")

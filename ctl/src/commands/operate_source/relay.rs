@@ -5,7 +5,7 @@ use dm_proto::pb::{OperateRelayRequest, OperateWorkerRelayRequest, PurgeWorkerRe
 
 use crate::{
     app::Globals,
-    commands::{CommandOutput, ask, ask_idempotent},
+    commands::{CommandOutput, ask_idempotent},
     view::outcome,
 };
 
@@ -36,7 +36,8 @@ pub(crate) async fn purge(globals: &Globals, filename: String, sub_dir: Option<S
         filename,
         sub_dir: sub_dir.unwrap_or_default(),
     };
-    let response = ask(globals, request, async |master, request| master.purge_worker_relay(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.purge_worker_relay(request).await).await?;
     let json = CommandOutput::json(&response, "pb.PurgeWorkerRelayResponse", response.result)?;
     Ok(json.or_view(globals, || {
         outcome::per_source(response.result, &response.msg, &response.sources, "Relay log purged.")

@@ -6,14 +6,16 @@ use dm_proto::pb::UpdateTaskRequest;
 use crate::{
     app::Globals,
     args::UpdateTaskArgs,
-    commands::{CommandOutput, ask},
+    client::retry,
+    commands::{CommandOutput, ask_idempotent},
     files,
     view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, args: UpdateTaskArgs) -> Result<CommandOutput> {
-    let request = UpdateTaskRequest { task: files::read_task(&args.config_file)?, dry_run: args.dry_run };
-    let response = ask(globals, request, async |master, request| master.update_task(request).await).await?;
+    let task = files::read_task(&args.config_file)?;
+    let request = UpdateTaskRequest { task, dry_run: args.dry_run, request_id: retry::request_id() };
+    let response = ask_idempotent(globals, request, async |master, request| master.update_task(request).await).await?;
     let done = match (args.dry_run, response.changes.is_empty()) {
         (true, _) => outcome::DRY_RUN,
         (false, true) => "The task is up to date.",

@@ -33,12 +33,14 @@ pub(super) async fn workers(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn remove_master(call: &Call<'_>) -> Outcome {
-    call.run(pb::OfflineMemberRequest { r#type: "master".into(), name: call.parameter("master-name") }).await?;
+    let name = call.parameter("master-name");
+    call.run(pb::OfflineMemberRequest { r#type: "master".into(), name, ..Default::default() }).await?;
     Ok(Value::Null)
 }
 
 pub(super) async fn remove_worker(call: &Call<'_>) -> Outcome {
-    call.run(pb::OfflineMemberRequest { r#type: "worker".into(), name: call.parameter("worker-name") }).await?;
+    let name = call.parameter("worker-name");
+    call.run(pb::OfflineMemberRequest { r#type: "worker".into(), name, ..Default::default() }).await?;
     Ok(Value::Null)
 }
 

@@ -6,7 +6,7 @@
 //! A lock's *owner* is the source that executes the DDL in the target. A user unlocks it to execute or skip the DDL
 //! without further waiting, or to declare a shard or a source gone.
 
-use dm_model::{SourceId, SubtaskId, TableName, shell_word};
+use dm_model::{SourceId, TableName, TaskName, shell_word};
 use dm_proto::{
     convert::lock_id,
     pb::{UnlockDdlLockOp as Op, UnlockDdlLockRequest, UnlockDdlLockResponse},
@@ -19,7 +19,12 @@ use dm_state::{
 };
 use tracing::info;
 
-use crate::{api::ApiError, context::Context, error::Error, leader_state::LeaderState};
+use crate::{
+    api::{ApiError, client_seq},
+    context::Context,
+    error::Error,
+    leader_state::LeaderState,
+};
 
 pub(crate) async fn unlock(
     _context: &Context,
@@ -32,7 +37,15 @@ pub(crate) async fn unlock(
 }
 
 async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
-    let state = leading.read().await?;
+    let (state, client) = (leading.read().await?, client_seq(&request.request_id));
+    if let Some(Reply::Unlocked(done)) = client.as_ref().and_then(|client| state.reply_to(client)) {
+        // The former leader may not have resumed the owner, and the lock that named it may be gone.
+        let task = state.tasks().find(|task| request.id.starts_with(&format!("{}-`", task.name)));
+        if let Some(task) = task {
+            resume(leading, &task.name, None).await?;
+        }
+        return Ok(done);
+    }
     let found = state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
         let locks = task.locks.as_ref()?;
         let lock = locks.list().into_iter().find(|lock| lock_id(&task.name, &lock.target) == request.id)?;
@@ -51,23 +64,29 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
     }
     info!(lock = request.id, command = command(&request.id, &unlock), "an operator unlocks");
     let is_source_gone = request.gone && request.table.is_empty();
-    let owner = lock.owner.filter(|_| !is_source_gone).map(|source| SubtaskId::new(task.clone(), source));
-    let done =
-        match leading.propose(Command::UnlockShards(UnlockShards { task, target: lock.target, unlock })).await?.reply {
-            Reply::Unlocked(done) => done,
-            reply => return Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
-        };
+    let owner = lock.owner.filter(|_| !is_source_gone);
+    let unlock = Command::UnlockShards(UnlockShards { task: task.clone(), target: lock.target, unlock });
+    let done = match leading.cluster.propose_once(leading.token, client, unlock).await?.reply {
+        Reply::Unlocked(done) => done,
+        reply => return Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+    };
     if let Some(owner) = owner {
-        resume(leading, owner).await?;
+        resume(leading, &task, Some(&owner)).await?;
     }
     Ok(done)
 }
 
 /// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not overruled.
-async fn resume(leading: &LeaderState, id: SubtaskId) -> Result<(), Error> {
-    let desired_stage = DesiredStage::Running;
-    if leading.cluster.local().subtask(&id).is_some_and(|subtask| subtask.desired_stage == desired_stage) {
-        let resume = SetDesiredStage { task: id.task, sources: vec![id.source], desired_stage };
+/// If the `owner` is not known, every source of the task is resumed.
+async fn resume(leading: &LeaderState, task: &TaskName, owner: Option<&SourceId>) -> Result<(), Error> {
+    let (state, desired_stage) = (leading.cluster.local(), DesiredStage::Running);
+    let sources: Vec<SourceId> = state
+        .subtasks_of_task(task)
+        .filter(|subtask| subtask.desired_stage == desired_stage && owner.is_none_or(|id| *id == subtask.id.source))
+        .map(|subtask| subtask.id.source.clone())
+        .collect();
+    if !sources.is_empty() {
+        let resume = SetDesiredStage { task: task.clone(), sources, desired_stage };
         leading.propose(Command::SetDesiredStage(resume)).await?;
     }
     Ok(())

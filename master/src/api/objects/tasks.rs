@@ -101,5 +101,5 @@ async fn update(
             Error::Unchangeable { key: "source_conf", workaround: "use `start-task -s` or `stop-task -s`" }.into()
         );
     }
-    Ok(update_task::update(context, leading, pb::UpdateTaskRequest { task: file, dry_run: false }).await?.msg)
+    Ok(update_task::update(context, leading, pb::UpdateTaskRequest { task: file, ..Default::default() }).await?.msg)
 }

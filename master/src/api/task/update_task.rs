@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     api::{
-        ApiError, password, wait,
+        ApiError, client_seq, client_seq_of_part, password, wait,
         wait::{Goal, WaitOutcome},
     },
     context::Context,
@@ -35,6 +35,13 @@ use crate::{
     leader_state::LeaderState,
     tables,
 };
+
+/// An update that has further steps is remembered as this part of its request. Those steps need the former configuration,
+/// so a repeated request cannot complete them.
+const WITH_TABLES: &str = "tables";
+const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; check with `query-status` that the tables of \
+                              new `binary-columns` entries, and those that were created during the update, are \
+                              copied, and otherwise use `table copy`.";
 
 pub(crate) async fn update(
     context: &Context,
@@ -47,6 +54,14 @@ pub(crate) async fn update(
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
+    let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
+    let (plain, with_tables) = (client_seq(&request.request_id), client_seq_of_part(&request.request_id, WITH_TABLES));
+    for (client, note) in [(&plain, ""), (&with_tables, TABLES_UNKNOWN)] {
+        if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
+            let msg = format!("{note} {}", not_running(leading, &ids, Revision::default()).await);
+            return Ok(pb::UpdateTaskResponse { result: true, msg: msg.trim().to_owned(), changes: Vec::new() });
+        }
+    }
     let pairs = evaluate(context, leading, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
     let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
@@ -74,7 +89,7 @@ pub(crate) async fn update(
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
     }
     if let Some(command) = throttle::of_update(&state, task, &new.task, &new.text) {
-        leading.propose(command).await?;
+        leading.cluster.propose_once(leading.token, plain, command).await?;
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(""), changes });
     }
     let command = UpdateTask {
@@ -84,10 +99,11 @@ pub(crate) async fn update(
         sharding: start_task::sharding(&new.task),
         added: added.clone(),
     };
-    let done = leading.propose(Command::UpdateTask(command)).await?;
+    let keeps_tables = copies.is_empty() && pairs.iter().all(|(old, new)| old.block_allow_list == new.block_allow_list);
+    let client = if keeps_tables { plain } else { with_tables };
+    let done = leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
-    let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let mut msg = not_running(leading, &ids, done.revision).await;
     if let Err(error) = add_late_tables(leading, &pairs, &added).await {
         msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());

@@ -412,7 +412,11 @@ pub static REMOVE_WORKER: Verb = Verb {
     done: "Worker removed.",
     tab: "",
     request: |it| {
-        Request::OfflineMember(pb::OfflineMemberRequest { r#type: "worker".into(), name: it.get("worker").into() })
+        Request::OfflineMember(pb::OfflineMemberRequest {
+            r#type: "worker".into(),
+            name: it.get("worker").into(),
+            ..Default::default()
+        })
     },
 };
 
@@ -427,7 +431,11 @@ pub static REMOVE_PROXY: Verb = Verb {
     done: "Proxy removed.",
     tab: "",
     request: |it| {
-        Request::OfflineMember(pb::OfflineMemberRequest { r#type: "proxy".into(), name: it.get("proxy").into() })
+        Request::OfflineMember(pb::OfflineMemberRequest {
+            r#type: "proxy".into(),
+            name: it.get("proxy").into(),
+            ..Default::default()
+        })
     },
 };
 
