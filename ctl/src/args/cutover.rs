@@ -290,7 +290,7 @@ mod tests {
         ] {
             assert!(parse(words).is_none(), "{words}");
         }
-        let all = "shop --accept way-back,schema --pause-command a --switch-command b --resume-command c";
+        let all = "shop --accept rollback,schema --pause-command a --switch-command b --resume-command c";
         for words in [all, &format!("{all} --dry-run"), &format!("rehearse {all}"), "abort shop --resume-command c"] {
             assert!(parse(words).is_some(), "{words}");
         }

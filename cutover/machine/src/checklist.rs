@@ -23,11 +23,14 @@ pub enum Topic {
     Writers,
     /// Only for a task with a dm-proxy.
     Proxies,
-    WayBack,
+    /// The records of earlier versions lack it.
+    Readers,
+    #[serde(rename = "WayBack")]
+    Rollback,
 }
 
 impl Topic {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Data,
         Self::Schema,
         Self::Objects,
@@ -37,7 +40,8 @@ impl Topic {
         Self::Statistics,
         Self::Writers,
         Self::Proxies,
-        Self::WayBack,
+        Self::Readers,
+        Self::Rollback,
     ];
 
     /// The heading of the item.
@@ -52,13 +56,14 @@ impl Topic {
             Self::Statistics => "Statistics",
             Self::Writers => "Writers",
             Self::Proxies => "Proxies",
-            Self::WayBack => "Way back",
+            Self::Readers => "Readers",
+            Self::Rollback => "Rollback",
         }
     }
 
     /// The value of `--accept`.
     pub fn name(self) -> String {
-        self.title().to_lowercase().replace(' ', "-")
+        self.title().to_lowercase()
     }
 
     /// The inverse of [`name`](Self::name).
@@ -182,7 +187,7 @@ impl Checklist {
         let blocks = |topic: &Topic| {
             let is_accepted = |it: &Finding| it.severity == Severity::Blocks && self.accepted.contains(topic);
             let item = self.items.iter().find(|item| item.topic == *topic);
-            item.map_or(*topic != Topic::Proxies, |item| {
+            item.map_or(!matches!(topic, Topic::Proxies | Topic::Readers), |item| {
                 item.findings.iter().any(|it| it.severity >= severity && !is_accepted(it))
             })
         };

@@ -186,14 +186,14 @@ fn only_a_blocking_finding_can_be_accepted() {
     use Severity::*;
     for (severities, is_accepted, verdict, may_start) in [
         (&[Warning][..], false, "Ready.", true),
-        (&[NotChecked], false, "Ready. Not checked: Way back.", true),
-        (&[Blocks], false, "Not ready. What remains: Way back.", false),
-        (&[Blocks], true, "Ready. Accepted: Way back.", true),
-        (&[Pending], true, "Not ready. What remains: Way back.", true),
-        (&[Fatal], true, "Not ready. What remains: Way back.", false),
+        (&[NotChecked], false, "Ready. Not checked: Rollback.", true),
+        (&[Blocks], false, "Not ready. What remains: Rollback.", false),
+        (&[Blocks], true, "Ready. Accepted: Rollback.", true),
+        (&[Pending], true, "Not ready. What remains: Rollback.", true),
+        (&[Fatal], true, "Not ready. What remains: Rollback.", false),
     ] {
-        let mut list = checklist(Topic::WayBack, severities);
-        list.accepted.extend(Topic::parse("way-back").filter(|_| is_accepted));
+        let mut list = checklist(Topic::Rollback, severities);
+        list.accepted.extend(Topic::parse("rollback").filter(|_| is_accepted));
         assert_eq!((list.verdict().as_str(), list.may_start()), (verdict, may_start));
         assert_eq!(list.is_ready(), verdict.starts_with("Ready"));
     }

@@ -1,4 +1,4 @@
-//! Decides whether a cutover has a reverse task, and reports that as the checklist item Way back.
+//! Decides whether a cutover has a reverse task, and reports that as the checklist item Rollback.
 
 use dm_config::SecretKey;
 use dm_cutover_machine::{
@@ -98,7 +98,7 @@ pub async fn plan(
     if !obstacles.is_empty() {
         return Ok(WayBack::refused(migration, obstacles));
     }
-    Ok(WayBack { item: Item::new(Topic::WayBack, summary(migration, &inverse), warnings), task: Some(task) })
+    Ok(WayBack { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
 }
 
 /// Checks that a reverse task which the cutover did not start can still start at `start`, its commit point. Once the
@@ -157,7 +157,7 @@ impl WayBack {
                 "No reverse task: writes to the target will not reach the source."
             }
         };
-        Self { item: Item::new(Topic::WayBack, summary, findings), task: None }
+        Self { item: Item::new(Topic::Rollback, summary, findings), task: None }
     }
 }
 
