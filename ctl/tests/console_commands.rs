@@ -10,7 +10,7 @@ fn every_button_shows_a_valid_command() {
             "mode" => "full".to_owned(),
             "action" => "exec".to_owned(),
             "block" => "server".to_owned(),
-            "accept" => "statements".to_owned(),
+            "accept" | "revoke" => "61700-0123456789".to_owned(),
             "max-downtime" | "max-hold" => "5s".to_owned(),
             "command" => "switch".to_owned(),
             "task" | "source" => format!("-{name}'s 🦀"),

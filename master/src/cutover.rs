@@ -3,6 +3,7 @@
 //! [`requests`] begins a cutover and records an operator's decisions. [`supervise`] gives each unfinished cutover a
 //! [`driver`], which executes the steps of [`handover`], [`completion`] and [`undo`].
 
+mod acceptances;
 mod completion;
 mod driver;
 mod evaluation;

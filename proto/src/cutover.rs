@@ -36,9 +36,12 @@ words! {
     ItemState {
         Ok = "ok",
         Warning = "warning",
+        /// A part was checked, and `evidence` says which.
+        Partial = "partial",
+        /// Nothing of the item was checked.
         NotChecked = "not checked",
         Blocks = "blocks",
-        /// The item would block, but the operator has accepted it.
+        /// The operator has accepted every finding that would block.
         Accepted = "accepted",
     }
 }
@@ -49,6 +52,8 @@ words! {
         Warning = "warning",
         NotChecked = "not checked",
         Blocks = "blocks",
+        /// It would block, but the operator has accepted it.
+        Accepted = "accepted",
     }
 }
 
@@ -81,6 +86,12 @@ impl pb::CutoverItem {
     pub fn state(&self) -> Option<ItemState> {
         ItemState::parse(&self.state)
     }
+
+    /// The ids of the listed findings that block until they are accepted.
+    pub fn open_ids(&self) -> Vec<&str> {
+        let open = self.findings.iter().filter(|finding| finding.blocks() && !finding.id.is_empty());
+        open.map(|finding| finding.id.as_str()).collect()
+    }
 }
 
 impl pb::CutoverFinding {
@@ -89,7 +100,7 @@ impl pb::CutoverFinding {
         FindingSeverity::parse(&self.severity)
     }
 
-    /// Whether the finding is more than a warning or a gap in the checks.
+    /// Whether the finding is more than a warning or a gap in the checks, and is not accepted.
     pub fn blocks(&self) -> bool {
         self.severity() == Some(FindingSeverity::Blocks)
     }

@@ -2,9 +2,9 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use clap::{ArgGroup, Args, Subcommand, builder::PossibleValuesParser};
+use clap::{ArgGroup, Args, Subcommand};
 use dm_config::duration::GoDuration;
-use dm_cutover_machine::checklist::Topic;
+use dm_cutover_machine::checklist::FindingId;
 use dm_proto::pb::CutoverOptions;
 use dm_traffic::{Commands, DEFAULT_TIMEOUT, TrafficCommand};
 
@@ -119,10 +119,12 @@ pub(crate) struct OptionFlags {
     /// Allow a write block that also stops clients outside the migration
     #[arg(long)]
     stop_others: bool,
-    /// Continue although these items of the checklist block, comma separated; never one that means lost writes
-    #[arg(long, value_delimiter = ',', value_name = "ITEM")]
-    #[arg(value_parser = PossibleValuesParser::new(Topic::ALL.map(Topic::name)))]
+    /// Accept these findings of the checklist, comma separated; DM remembers that until their values change
+    #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
     accept: Vec<String>,
+    /// Let these accepted findings block again, comma separated
+    #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
+    revoke: Vec<String>,
     /// Target tables that are not compared, such as 'shop.log_*', comma separated
     #[arg(long, value_delimiter = ',', value_name = "SCHEMA.TABLE")]
     skip: Vec<String>,
@@ -207,6 +209,7 @@ impl OptionFlags {
             accounts: self.accounts.clone(),
             stop_others: self.stop_others,
             accept: self.accept.clone(),
+            revoke: self.revoke.clone(),
             skip: self.skip.clone(),
             recompare: self.recompare,
             reverse: (self.reverse || self.no_reverse).then_some(self.reverse),
@@ -248,6 +251,12 @@ pub(super) fn positive_duration(text: &str) -> Result<Duration, &'static str> {
     Some(duration(text)?).filter(|time| !time.is_zero()).ok_or("expected a duration above zero")
 }
 
+fn finding_id(text: &str) -> Result<String, &'static str> {
+    let id =
+        FindingId::parse(text).ok_or("expected the id of a finding, such as 61561-3f2a9c1d07; --dry-run prints it")?;
+    Ok(id.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -284,7 +293,7 @@ mod tests {
             "shop --pause-command true",
             "shop --command-timeout 1s",
             "shop --max-downtime 0s",
-            "shop --accept everything",
+            "shop --accept settings",
             "done shop",
             "done shop twice",
         ] {

@@ -98,27 +98,36 @@ impl Page {
         let state = match item.state() {
             Some(ItemState::Ok) => good(state),
             Some(ItemState::Blocks) => bad(state),
-            Some(ItemState::Warning | ItemState::NotChecked | ItemState::Accepted) | None => notable(state),
+            Some(ItemState::Warning | ItemState::Partial | ItemState::NotChecked | ItemState::Accepted) | None => {
+                notable(state)
+            }
         };
         let mut lines = vec![format!("  {title:TITLE_WIDTH$}{state}{summary}")];
         lines.extend(item.findings.iter().map(|finding| self.finding(4, finding)));
         if item.omitted_findings > 0 {
             lines.push(format!("    - and {} more", item.omitted_findings));
         }
-        if item.acceptable && item.state() == Some(ItemState::Blocks) {
-            lines.push(format!("    To cut over anyway, add --accept {}", one_line(&item.name)));
+        if let n_open @ 2.. = item.open_ids().len() {
+            lines.push(format!("    To accept these {n_open} findings:"));
+            lines.extend(self.commands(6, &item.accept_command));
         }
         lines.join("\n") + if item.findings.is_empty() { "" } else { "\n" }
     }
 
     fn finding(&self, indent: usize, finding: &CutoverFinding) -> String {
-        let CutoverFinding { severity, code, msg, fix, command } = finding;
+        let CutoverFinding { severity, code, msg, fix, command, id, accept_command } = finding;
         let (severity, inner) = (one_line(severity), indent + 2);
-        let text = self.prose(inner, &format!("{severity}: {msg} ({code})"));
+        // An id begins with the code.
+        let label = if id.is_empty() { code.to_string() } else { id.clone() };
+        let text = self.prose(inner, &format!("{severity}: {msg} ({label})"));
         let coloured = if finding.blocks() { bad(&severity) } else { notable(&severity) };
         let mut lines = vec![format!("{:indent$}- {}", "", text.replacen(&severity, &coloured, 1))];
         lines.extend((!fix.is_empty()).then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))));
         lines.extend(self.commands(inner + 2, command));
+        if !accept_command.is_empty() {
+            lines.push(format!("{:inner$}Or accept it:", ""));
+            lines.extend(self.commands(inner + 2, accept_command));
+        }
         lines.join("\n")
     }
 

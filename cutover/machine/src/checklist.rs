@@ -1,14 +1,25 @@
 //! The checklist: whether the application can run on the target. The dry run, the console and the report show the same
-//! one.
+//! one. An operator accepts findings one by one, each by its [`FindingId`].
 
-use std::collections::BTreeSet;
+mod id;
+#[cfg(test)]
+mod tests;
 
-use dm_model::error::{Chain, Coded};
+use std::{cmp::Reverse, collections::BTreeSet, fmt::Display};
+
+use dm_model::{
+    error::{Chain, Coded},
+    human::plural,
+};
 use serde::{Deserialize, Serialize};
+
+pub use self::id::FindingId;
 
 /// Bounds of an item, which is stored in one log entry with the others.
 const MAX_FINDINGS: usize = 20;
 const MAX_TEXT_BYTES: usize = 2_000;
+/// The bound of an item for [`Audience::Operator`], which keeps the checklist within one gRPC message.
+const MAX_OPEN_FINDINGS: usize = 1_000;
 
 /// What an [`Item`] is about, in the order of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -61,14 +72,9 @@ impl Topic {
         }
     }
 
-    /// The value of `--accept`.
+    /// The item's name in the API.
     pub fn name(self) -> String {
         self.title().to_lowercase()
-    }
-
-    /// The inverse of [`name`](Self::name).
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|topic| topic.name() == text)
     }
 }
 
@@ -97,17 +103,40 @@ pub struct Finding {
     pub fix: String,
     /// Shell commands or SQL statements that carry `fix` out, one per line; may be empty.
     pub command: String,
+    /// Only a finding that [blocks](Severity::Blocks) has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<FindingId>,
 }
 
 impl Finding {
     /// Takes the text from `problem` and its causes, and the fix from its code. Long texts are cut.
+    ///
+    /// The id stands for the whole text. If that has a counter or an abridged list, call [`about`](Self::about).
     pub fn new(severity: Severity, problem: &(impl Coded + 'static)) -> Self {
         let (code, mut text) = (problem.code(), Chain(problem).to_string());
+        let id = (severity == Severity::Blocks).then(|| FindingId::new(code.number, [&text]));
         if let Some(end) = (0..=MAX_TEXT_BYTES).rfind(|end| text.is_char_boundary(*end)).filter(|end| *end < text.len())
         {
             text.replace_range(end.., "…");
         }
-        Self { severity, code: code.number, text, fix: code.workaround.to_owned(), command: String::new() }
+        Self { severity, code: code.number, text, fix: code.workaround.to_owned(), command: String::new(), id }
+    }
+
+    /// Derives the id from `values`, in any order, instead of the text. They are all that an operator agrees to by
+    /// accepting the finding, and nothing that changes by itself, such as a number of calls or a connection's ID.
+    #[must_use]
+    pub fn about(self, values: impl IntoIterator<Item: Display>) -> Self {
+        Self { id: self.id.is_some().then(|| FindingId::new(self.code, values)), ..self }
+    }
+
+    /// The id, if the finding can be accepted. One that may lose writes never can.
+    pub fn acceptable_id(&self) -> Option<&FindingId> {
+        self.id.as_ref().filter(|_| self.severity == Severity::Blocks)
+    }
+
+    /// Whether the finding can be accepted, and `accepted` has its id.
+    pub fn is_among(&self, accepted: &BTreeSet<FindingId>) -> bool {
+        self.acceptable_id().is_some_and(|id| accepted.contains(id))
     }
 
     /// Adds the command that fixes the problem. A long one is left out, because a part of it could do harm.
@@ -125,33 +154,85 @@ pub struct Item {
     pub summary: String,
     /// The most severe first.
     pub findings: Vec<Finding>,
-    /// Further findings, none of which is more severe than those listed.
+    /// Further findings, which [`Checklist::abridged`] has left out.
     pub n_omitted: usize,
+    /// How many findings are accepted, including omitted ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub n_accepted: Option<usize>,
+    /// The share or the age of the evidence, if only a part of the item was checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<String>,
 }
 
 impl Item {
-    /// Keeps the most severe findings.
+    /// Orders the findings by severity, and keeps all of them.
     pub fn new(topic: Topic, summary: impl Into<String>, mut findings: Vec<Finding>) -> Self {
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-        let n_omitted = findings.len().saturating_sub(MAX_FINDINGS);
-        findings.truncate(MAX_FINDINGS);
-        Self { topic, summary: summary.into(), findings, n_omitted }
+        findings.sort_by_key(|finding| Reverse(finding.severity));
+        Self { topic, summary: summary.into(), findings, n_omitted: 0, n_accepted: None, evidence: None }
+    }
+
+    /// Says what was checked in spite of findings that are [`Severity::NotChecked`], as in "94% of 295 calls". Without
+    /// it, such a finding means that nothing of the item was checked. Without such a finding, it changes nothing.
+    #[must_use]
+    pub fn with_evidence(self, evidence: impl Into<String>) -> Self {
+        Self { evidence: self.has_gap().then(|| evidence.into()), ..self }
     }
 
     /// `None`: the item is `ok`.
     pub fn severity(&self) -> Option<Severity> {
         self.findings.iter().map(|finding| finding.severity).max()
     }
+
+    fn has_gap(&self) -> bool {
+        self.findings.iter().any(|finding| finding.severity == Severity::NotChecked)
+    }
+}
+
+/// For whom a checklist is [abridged](Checklist::abridged).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    /// The Raft log, which gets 20 findings of each item.
+    Log,
+    /// The reader of a dry run, who also gets the further findings that block, so that one command can accept them.
+    Operator,
 }
 
 /// All items, with the operator's decisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checklist {
     pub items: Vec<Item>,
-    pub accepted: BTreeSet<Topic>,
+    /// The ids of the listed findings that are accepted.
+    pub accepted: BTreeSet<FindingId>,
 }
 
 impl Checklist {
+    /// Applies the acceptances to `items`, and moves accepted findings behind those that still block.
+    pub fn new(mut items: Vec<Item>, accepted: &BTreeSet<FindingId>) -> Self {
+        for item in &mut items {
+            item.findings.sort_by_key(|finding| Reverse((is_open(finding, accepted), finding.severity)));
+            let n_accepted = item.findings.iter().filter(|finding| finding.is_among(accepted)).count();
+            item.n_accepted = (n_accepted > 0).then_some(n_accepted);
+        }
+        Self::listing(items, accepted)
+    }
+
+    /// Bounds the findings of each item. The most severe of those that still block are kept, so an omitted finding
+    /// cannot pass: it appears when those before it are fixed or accepted.
+    #[must_use]
+    pub fn abridged(self, audience: Audience) -> Self {
+        let Self { mut items, accepted } = self;
+        for item in &mut items {
+            let n_open = item.findings.iter().filter(|finding| is_open(finding, &accepted)).count();
+            let n_kept = match audience {
+                Audience::Log => MAX_FINDINGS,
+                Audience::Operator => n_open.clamp(MAX_FINDINGS, MAX_OPEN_FINDINGS),
+            };
+            item.n_omitted += item.findings.len().saturating_sub(n_kept);
+            item.findings.truncate(n_kept);
+        }
+        Self::listing(items, &accepted)
+    }
+
     /// Whether nothing blocks. A list that lacks an item is not ready.
     pub fn is_ready(&self) -> bool {
         self.remaining(Severity::Pending).is_empty()
@@ -162,35 +243,53 @@ impl Checklist {
         self.remaining(Severity::Blocks).is_empty()
     }
 
-    /// The verdict as a sentence, which names what remains, what was accepted, and what was not checked.
+    /// The verdict in sentences. It names what remains, what was accepted, the evidence of the items that were checked
+    /// in part, and the items of which nothing was checked.
     pub fn verdict(&self) -> String {
-        let names = |topics: Vec<Topic>| topics.iter().map(|it| it.title()).collect::<Vec<_>>().join(", ");
-        let having = |severity| {
-            let items = self.items.iter().filter(|item| item.findings.iter().any(|it| it.severity == severity));
-            items.map(|item| item.topic).collect::<Vec<_>>()
+        let remaining: Vec<&str> = self.remaining(Severity::Pending).into_iter().map(Topic::title).collect();
+        let mut verdict = if remaining.is_empty() {
+            "Ready.".to_owned()
+        } else {
+            format!("Not ready. What remains: {}.", remaining.join(", "))
         };
-        let mut verdict = match self.remaining(Severity::Pending) {
-            remaining if remaining.is_empty() => "Ready.".to_owned(),
-            remaining => format!("Not ready. What remains: {}.", names(remaining)),
-        };
-        let accepted = having(Severity::Blocks).into_iter().filter(|it| self.accepted.contains(it)).collect();
-        for (label, topics) in [("Accepted", accepted), ("Not checked", having(Severity::NotChecked))] {
-            if !topics.is_empty() {
-                verdict += &format!(" {label}: {}.", names(topics));
+        let (mut accepted, mut partial, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        for item in &self.items {
+            let title = item.topic.title();
+            accepted.extend(item.n_accepted.map(|n_accepted| format!("{} of {title}", plural(n_accepted, "finding"))));
+            match &item.evidence {
+                Some(evidence) => partial.push(format!("{title} ({evidence})")),
+                None if item.has_gap() => unchecked.push(title.to_owned()),
+                None => {}
+            }
+        }
+        for (label, parts) in [("Accepted", accepted), ("Checked in part", partial), ("Not checked", unchecked)] {
+            if !parts.is_empty() {
+                verdict += &format!(" {label}: {}.", parts.join(", "));
             }
         }
         verdict
     }
 
+    /// Keeps only the ids that `items` have.
+    fn listing(items: Vec<Item>, accepted: &BTreeSet<FindingId>) -> Self {
+        let ids = items.iter().flat_map(|item| &item.findings).filter_map(Finding::acceptable_id);
+        let accepted = ids.filter(|id| accepted.contains(*id)).cloned().collect();
+        Self { items, accepted }
+    }
+
     /// The topics that are missing, or have an unaccepted finding of at least `severity`.
     fn remaining(&self, severity: Severity) -> Vec<Topic> {
         let blocks = |topic: &Topic| {
-            let is_accepted = |it: &Finding| it.severity == Severity::Blocks && self.accepted.contains(topic);
             let item = self.items.iter().find(|item| item.topic == *topic);
-            item.map_or(!matches!(topic, Topic::Proxies | Topic::Readers), |item| {
-                item.findings.iter().any(|it| it.severity >= severity && !is_accepted(it))
+            item.map_or(*topic != Topic::Proxies, |item| {
+                item.findings.iter().any(|finding| finding.severity >= severity && !finding.is_among(&self.accepted))
             })
         };
         Topic::ALL.into_iter().filter(blocks).collect()
     }
+}
+
+/// Whether the finding keeps the verdict from being "Ready".
+fn is_open(finding: &Finding, accepted: &BTreeSet<FindingId>) -> bool {
+    finding.severity >= Severity::Pending && !finding.is_among(accepted)
 }

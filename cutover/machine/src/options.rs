@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proxy_gate::Policy;
 use serde::{Deserialize, Serialize};
 
-use crate::checklist::Topic;
+use crate::checklist::FindingId;
 
 /// The flags of `dmctl cutover`, with its defaults. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,8 +16,8 @@ pub struct Options {
     pub accounts: Vec<String>,
     /// Consent to a block that also stops clients outside the migration.
     pub stops_others: bool,
-    /// Items of the checklist that may block.
-    pub accepted: BTreeSet<Topic>,
+    /// The findings that the operator has accepted, with this command or an earlier one.
+    pub accepted: BTreeSet<FindingId>,
     /// Target tables that are not compared: `schema.table`, with wildcards.
     pub skipped: Vec<String>,
     /// Earlier results of validation are discarded.

@@ -24,7 +24,8 @@ fn with_commands() -> Options {
 }
 
 fn checklist(topic: Topic, severities: &[Severity]) -> Checklist {
-    let finding = |&severity| Finding { severity, code: 1, text: "x".into(), fix: "y".into(), command: String::new() };
+    let finding =
+        |&severity| Finding { severity, code: 1, text: "x".into(), fix: "y".into(), command: String::new(), id: None };
     let findings = |it| if it == topic { severities.iter().map(finding).collect() } else { Vec::new() };
     Checklist { items: Topic::ALL.map(|it| Item::new(it, "", findings(it))).into(), accepted: BTreeSet::new() }
 }
@@ -179,25 +180,6 @@ fn a_reverse_task_is_added_once_and_then_only_a_fall_back_takes_the_cutover_back
     cutover.apply(Event::Undo(Cause::FellBack), NOW).unwrap();
     run_until(&mut cutover, None);
     assert!(steps(&cutover).ends_with("finish watch reverse watch restore unblock"), "{}", steps(&cutover));
-}
-
-#[test]
-fn only_a_blocking_finding_can_be_accepted() {
-    use Severity::*;
-    for (severities, is_accepted, verdict, may_start) in [
-        (&[Warning][..], false, "Ready.", true),
-        (&[NotChecked], false, "Ready. Not checked: Rollback.", true),
-        (&[Blocks], false, "Not ready. What remains: Rollback.", false),
-        (&[Blocks], true, "Ready. Accepted: Rollback.", true),
-        (&[Pending], true, "Not ready. What remains: Rollback.", true),
-        (&[Fatal], true, "Not ready. What remains: Rollback.", false),
-    ] {
-        let mut list = checklist(Topic::Rollback, severities);
-        list.accepted.extend(Topic::parse("rollback").filter(|_| is_accepted));
-        assert_eq!((list.verdict().as_str(), list.may_start()), (verdict, may_start));
-        assert_eq!(list.is_ready(), verdict.starts_with("Ready"));
-    }
-    assert!(!Checklist::default().is_ready());
 }
 
 #[test]

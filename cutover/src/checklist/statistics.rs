@@ -19,7 +19,7 @@ use dm_mysql::{
 };
 
 use crate::{
-    Inventory, Migration, Result,
+    Failure, Inventory, Migration, Result,
     checklist::{
         definitions::unless_denied,
         problem::{self, ChecklistProblem},
@@ -38,7 +38,8 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let grants = target.grants().await?.statements_for(&[Duty::AnalyzeTables], &databases);
         findings.push(
             ChecklistProblem::MayNotAnalyze { tables: short_list(&denied) }
-                .blocks_until(&migration.target_address(), grants),
+                .blocks_until(&migration.target_address(), grants)
+                .about(&denied),
         );
     }
     let summary = match (allowed.len(), denied.len()) {
@@ -52,7 +53,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
 /// Analyses the target's tables whose statistics are stale, as far as DM's user may, within `--timeout`.
 ///
 /// # Errors
-/// The target does not answer. Unless the operator has accepted Statistics: a table cannot be analysed in time.
+/// The target does not answer. A table cannot be analysed in time, and the operator has not accepted that.
 pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()> {
     let mut target = migration.connect_target().await?;
     let deadline = tokio::time::Instant::now() + Duration::from_millis(migration.options.timeout_ms);
@@ -67,10 +68,14 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
                 Ok(Err(error)) => Some(problem::reason(&error)),
                 Err(_) => Some("`--timeout` has passed".to_owned()),
             };
-        match reason {
-            None => {}
-            Some(_) if migration.options.accepted.contains(&Topic::Statistics) => break,
-            Some(reason) => return Err(ChecklistProblem::NotAnalyzed { table, reason }.into()),
+        let Some(reason) = reason else { continue };
+        // The table at which the time runs out differs between attempts, so only the reason identifies the finding.
+        let finding = ChecklistProblem::NotAnalyzed { table, reason: reason.clone() }.blocks([]).about([reason]);
+        if !finding.is_among(&migration.options.accepted) {
+            return Err(Failure(vec![finding]));
+        }
+        if tokio::time::Instant::now() >= deadline {
+            break;
         }
     }
     Ok(())

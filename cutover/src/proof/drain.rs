@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_cutover_machine::checklist::{Severity, Topic};
+use dm_cutover_machine::checklist::Severity;
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_validation::record::Status;
@@ -132,17 +132,16 @@ async fn complete_idle(
 /// Fails if a table differs, or cannot be compared and that is not accepted. It reads the records of the tables only if
 /// the statuses show such a one.
 async fn require_equal(proof: &mut Proof, migration: &Migration, inventory: &Inventory) -> Result<()> {
-    let is_accepted = migration.options.accepted.contains(&Topic::Data);
     let is_clean = |status: &Status| {
         let tables = status.tables.unwrap_or_default();
-        status.differences.n_open == 0 && tables.n_different == 0 && (tables.n_not_compared == 0 || is_accepted)
+        status.differences.n_open == 0 && tables.n_different == 0 && tables.n_not_compared == 0
     };
     if proof.validators.iter().all(|it| is_clean(&it.status)) {
         return Ok(());
     }
     let compared = results::read(migration, inventory, &mut proof.validators).await?;
     let mut findings = results::findings(migration, &compared, &proof.validators);
-    findings.retain(|it| it.severity == Severity::Fatal || !is_accepted);
+    findings.retain(|it| !it.is_among(&migration.options.accepted));
     Failure::unless_empty(findings)
 }
 

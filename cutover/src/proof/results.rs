@@ -63,7 +63,7 @@ pub(crate) async fn read(
                 Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, Some(reason.as_str())),
                 Some(TableState::Pending) | None => (TableResult::NotCompared, None),
             };
-            // `--accept data` must not pass a shard without a result because another one cannot be compared.
+            // An acceptance must not pass a shard without a result because another one cannot be compared.
             if result == TableResult::Different || (compared.result() != TableResult::Different && !is_pending) {
                 compared.set_result(result);
                 is_pending = reason.is_none();
@@ -89,8 +89,9 @@ pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[V
         let repair = format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
         if is_cut_over { finding } else { finding.with_command(repair) }
     });
-    let incomplete = list(having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg)));
-    let incomplete = incomplete.map(|tables| ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks));
+    let reasons = || having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg));
+    let incomplete =
+        list(reasons()).map(|tables| ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(reasons()));
     let no_tables = tables.is_empty().then(|| ProofProblem::NoTables.to_finding(Severity::Fatal));
     [no_tables, different, incomplete].into_iter().flatten().collect()
 }

@@ -98,14 +98,15 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         let proxied = proxied.map(|it| it.connection).collect();
         of_writers.extend(Box::pin(survey.bypassers(migration, &proxied)).await?);
     }
-    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat());
+    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat())
+        .with_evidence("the write block, but not every session");
     let mut items = [vec![data.item, statements, writers, way_back.item], review.items].concat();
     items.extend(Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
     items.sort_by_key(|item| item.topic);
     let running =
         state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
     Ok(Evaluation {
-        checklist: Checklist { items, accepted: migration.options.accepted.clone() },
+        checklist: Checklist::new(items, &migration.options.accepted),
         tables: data.tables,
         scripts: review.scripts,
         plan: Plan {

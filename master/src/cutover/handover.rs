@@ -12,7 +12,7 @@ use dm_cutover::{
 };
 use dm_cutover_machine::{
     CommitPoint, Cutover, Event,
-    checklist::{Checklist, Topic},
+    checklist::{Audience, Checklist, Topic},
     plan::{Program, Role},
 };
 use dm_model::{Location, SourceId};
@@ -87,7 +87,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         let part = std::iter::from_fn(has_room).collect();
         run.propose(Event::Programs(part)).await?;
     }
-    Ok((Checked { inventory, fingerprint }, Event::Checked { checklist, plan }))
+    Ok((Checked { inventory, fingerprint }, Event::Checked { checklist: checklist.abridged(Audience::Log), plan }))
 }
 
 pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Checked) -> Result<Prepared> {

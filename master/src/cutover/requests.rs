@@ -9,7 +9,7 @@ use dm_cutover::{
 };
 use dm_cutover_machine::{
     Cause, Event, EventRefusal, Options,
-    checklist::Topic,
+    checklist::Audience,
     options::{BlockKind, Reverse, Runner, Traffic, TrafficCommand},
 };
 use dm_cutover_rules::rollback_plan::reverse_name;
@@ -30,6 +30,7 @@ use tokio::{
 };
 
 use super::{
+    acceptances,
     completion::VALIDATION,
     driver,
     evaluation::{LocalStatus, data, evaluate},
@@ -56,9 +57,12 @@ pub(crate) async fn check(
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let state = leading.read().await?;
     let task = existing_task(&state, &request.task)?;
-    let (options, progress) = (options(request.options.unwrap_or_default())?, watch::Sender::default());
+    let given = request.options.unwrap_or_default();
+    let revoked = acceptances::parse(&given.revoke)?;
+    let (options, progress) = (options(given)?, watch::Sender::default());
     let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
-    let migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
+    let mut migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
+    migration.options.accepted = acceptances::update(leading, &state, &migration, &revoked).await?;
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
         proof::request_round(&migration).await.map_err(failed)?;
@@ -79,9 +83,10 @@ pub(crate) async fn check(
         return Ok(pb::CheckCutoverResponse { result: true, waiting_for, ..Default::default() });
     };
     let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?)).await.map_err(failed)?;
+    let checklist = evaluation.checklist.abridged(Audience::Operator);
     Ok(pb::CheckCutoverResponse {
         result: true,
-        checklist: Some(status::checklist(&evaluation.checklist)),
+        checklist: Some(status::checklist(&checklist, &acceptances::command(&task, &migration.options))),
         tables: evaluation.tables,
         scripts: evaluation.scripts.into_iter().map(|(name, text)| pb::CutoverScript { name, text }).collect(),
         ..Default::default()
@@ -95,7 +100,8 @@ pub(crate) async fn start(
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.read().await?;
     let task = existing_task(&state, &request.task)?;
-    let options = Options {
+    let revoked = acceptances::parse(request.options.as_ref().map_or(&[][..], |given| given.revoke.as_slice()))?;
+    let mut options = Options {
         is_attended: request.attended,
         traffic: traffic(context, &request)?,
         ..options(request.options.unwrap_or_default())?
@@ -103,7 +109,9 @@ pub(crate) async fn start(
     let opposite = reverse_name(task.as_str());
     let opposite = TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
     let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
-    let target = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?.target;
+    let migration = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?;
+    options.accepted = acceptances::update(leading, &state, &migration, &revoked).await?;
+    let target = migration.target;
     let target_address = dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
     let begin = BeginCutover { task, opposite, term: leading.token.term, options, subtasks, target_address };
     leading.propose(Command::BeginCutover(begin)).await?;
@@ -262,12 +270,11 @@ fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
         return Err(bad("--skip", pattern.clone()));
     }
     let block = Some(given.block).filter(|it| !it.is_empty());
-    let accepted = given.accept.into_iter().map(|name| Topic::parse(&name).ok_or_else(|| bad("--accept", name)));
     Ok(Options {
         block: block.map(|kind| BlockKind::parse(&kind).ok_or_else(|| bad("--block", kind))).transpose()?,
         accounts: given.accounts,
         stops_others: given.stop_others,
-        accepted: accepted.collect::<Result<_, _>>()?,
+        accepted: acceptances::parse(&given.accept)?,
         skipped: given.skip,
         recompares: given.recompare,
         reverse: given.reverse.map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),

@@ -17,7 +17,7 @@ use dm_proto::{
 use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 
-use super::completion::WAY_BACK;
+use super::{acceptances, completion::WAY_BACK};
 use crate::{context::Context, leader_state::proxies};
 
 /// Changes whenever the status does, apart from its clocks.
@@ -35,6 +35,9 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
     let leading = context.leading.borrow().clone();
     let proxies = state.route(&cutover.task).map(|route| proxies::list(route, leading.as_ref().map(|it| &it.proxies)));
+    let accept = acceptances::command(&cutover.task, &cutover.options);
+    // Only the findings that have made a step fail can be accepted for the next attempt.
+    let accept_failure = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept.as_str());
     let mut status = pb::CutoverStatus {
         task: cutover.task.to_string(),
         id: cutover.id.0,
@@ -56,8 +59,8 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         max_downtime_ms: cutover.options.max_downtime_ms,
         outstanding_commands: cutover.outstanding.iter().map(|it| it.as_str().to_owned()).collect(),
         master_runs_commands: cutover.options.traffic.runner == Runner::Master,
-        checklist: (!cutover.checklist.items.is_empty()).then(|| checklist(&cutover.checklist)),
-        findings: cutover.findings.iter().map(finding).collect(),
+        checklist: (!cutover.checklist.items.is_empty()).then(|| checklist(&cutover.checklist, &accept)),
+        findings: cutover.findings.iter().map(|it| finding(it, accept_failure)).collect(),
         sources: sources(record),
         target: record.target_address.clone(),
         proxies: proxies.unwrap_or_default(),
@@ -78,39 +81,60 @@ pub(super) fn is_reversing(state: &State, record: &CutoverRecord) -> bool {
     record.cutover.is_committed() && record.cutover.has_entered(Step::Reverse) && state.task(&record.opposite).is_some()
 }
 
-pub(super) fn checklist(checklist: &Checklist) -> pb::CutoverChecklist {
-    let item = |item: &Item| {
-        let has = |severity| item.findings.iter().any(|it| it.severity == severity);
-        let is_acceptable = has(Severity::Blocks) && !has(Severity::Fatal);
-        let is_accepted = is_acceptable && !has(Severity::Pending) && checklist.accepted.contains(&item.topic);
-        let state = match item.severity().map(shown_severity) {
-            _ if is_accepted => ItemState::Accepted,
-            None => ItemState::Ok,
-            Some(FindingSeverity::Warning) => ItemState::Warning,
-            Some(FindingSeverity::NotChecked) => ItemState::NotChecked,
-            Some(FindingSeverity::Blocks) => ItemState::Blocks,
-        };
-        pb::CutoverItem {
-            name: item.topic.name(),
-            title: item.topic.title().to_owned(),
-            state: state.into(),
-            summary: item.summary.clone(),
-            findings: item.findings.iter().map(finding).collect(),
-            omitted_findings: item.n_omitted as u64,
-            acceptable: is_acceptable,
-        }
-    };
+/// `accept`: the command that accepts the ids which are appended to it.
+pub(super) fn checklist(checklist: &Checklist, accept: &str) -> pb::CutoverChecklist {
     pb::CutoverChecklist {
         ready: checklist.is_ready(),
         may_start: checklist.may_start(),
         verdict: checklist.verdict(),
-        items: checklist.items.iter().map(item).collect(),
+        items: checklist.items.iter().map(|it| item(it, checklist, accept)).collect(),
     }
 }
 
-fn finding(finding: &Finding) -> pb::CutoverFinding {
-    let Finding { severity, code, text, fix, command } = finding.clone();
-    pb::CutoverFinding { severity: shown_severity(severity).into(), code, msg: text, fix, command }
+fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
+    let mut findings = Vec::new();
+    for found in &item.findings {
+        let mut shown = finding(found, Some(accept));
+        if found.is_among(&checklist.accepted) {
+            shown.severity = FindingSeverity::Accepted.into();
+            shown.accept_command.clear();
+        } else if found.severity == Severity::NotChecked && item.evidence.is_some() {
+            shown.severity = FindingSeverity::Warning.into();
+        }
+        findings.push(shown);
+    }
+    let state = match item.severity() {
+        None => ItemState::Ok,
+        Some(Severity::Warning) => ItemState::Warning,
+        Some(Severity::NotChecked) if item.evidence.is_some() => ItemState::Partial,
+        Some(Severity::NotChecked) => ItemState::NotChecked,
+        Some(Severity::Blocks) if !findings.iter().any(pb::CutoverFinding::blocks) => ItemState::Accepted,
+        Some(Severity::Pending | Severity::Blocks | Severity::Fatal) => ItemState::Blocks,
+    };
+    let mut shown = pb::CutoverItem {
+        name: item.topic.name(),
+        title: item.topic.title().to_owned(),
+        state: state.into(),
+        summary: item.summary.clone(),
+        findings,
+        omitted_findings: item.n_omitted as u64,
+        evidence: item.evidence.clone().unwrap_or_default(),
+        accept_command: String::new(),
+    };
+    let ids = shown.open_ids().join(",");
+    if !ids.is_empty() {
+        shown.accept_command = format!("{accept}{ids}");
+    }
+    shown
+}
+
+/// Without `accept`, the finding has no id.
+fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFinding {
+    let acceptable = finding.acceptable_id().zip(accept);
+    let (id, accept_command) =
+        acceptable.map(|(id, accept)| (id.to_string(), format!("{accept}{id}"))).unwrap_or_default();
+    let Finding { severity, code, text, fix, command, id: _ } = finding.clone();
+    pb::CutoverFinding { severity: shown_severity(severity).into(), code, msg: text, fix, command, id, accept_command }
 }
 
 fn shown_severity(severity: Severity) -> FindingSeverity {
@@ -324,7 +348,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 advise(&format!("Point the application to the target, {}.", status.target), String::new());
             }
             if status.scripts.iter().any(|name| name == "object-grants")
-                && cutover.checklist.accepted.contains(&Topic::Accounts)
+                && cutover.checklist.items.iter().any(|item| item.topic == Topic::Accounts && item.n_accepted.is_some())
             {
                 advise("Run the object-grants script in the target.", String::new());
             }

@@ -99,12 +99,16 @@ impl Action {
     pub fn from_params(params: &Params) -> Option<Self> {
         let verb = Verb::named(params.get("do"))?;
         let names = verb.arguments.iter().chain(verb.options).chain(verb.switches.iter().map(|(name, _)| name));
-        // Each checkbox of the checklist submits one item.
-        let accepted = params.iter().filter(|(name, _)| *name == "accept").map(|(_, item)| item);
-        let accepted = accepted.collect::<Vec<_>>().join(",");
-        let value = |name: &str| if name == "accept" { accepted.as_str() } else { params.get(name) };
+        // Each checkbox of the checklist submits its own ids, and that of a whole item repeats those of its findings.
+        let value = |name: &str| match name {
+            "accept" | "revoke" => {
+                let given = params.iter().filter(|(key, _)| *key == name).flat_map(|(_, ids)| ids.split(','));
+                Vec::from_iter(given.collect::<std::collections::BTreeSet<_>>()).join(",")
+            }
+            _ => params.get(name).to_owned(),
+        };
         let names = names.chain(&["task", cutover::CUTOVER_ID]);
-        Some(names.fold(Self::new(verb), |action, name| action.with(name, value(name))))
+        Some(names.fold(Self::new(verb), |action, name| action.with(name, &value(name))))
     }
 
     /// Parses a command that the API suggests. Returns `None` unless every word is understood.

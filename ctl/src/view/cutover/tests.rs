@@ -21,14 +21,12 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
         msg: "the account `app\x1b[2J` is locked in the target, so the application cannot log in there".into(),
         fix: "Unlock it, and run `dmctl cutover shop --dry-run` again.".into(),
         command: format!("ALTER USER {} ACCOUNT UNLOCK;", ["'app'@'10.0.0.%'"; 4].join(", ")),
+        id: "7-0123456789".into(),
+        accept_command: "dmctl cutover --dry-run shop --accept 7-0123456789".into(),
     };
     let items = vec![
         item("Data", "ok", "3 tables with 1,200 rows are equal, and replication has caught up."),
-        CutoverItem {
-            findings: vec![finding],
-            acceptable: true,
-            ..item("Accounts", "blocks", "1 account uses the source.")
-        },
+        CutoverItem { findings: vec![finding], ..item("Accounts", "blocks", "1 account uses the source.") },
         item("Statistics", "not checked", "No table was examined."),
     ];
     let verdict = "Not ready. What remains: Accounts.".into();
@@ -44,11 +42,12 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
                                    has caught up.
           Accounts    blocks       1 account uses the source.
             - blocks: the account `app\u{1b}[2J` is locked in the target, so the
-              application cannot log in there (7)
+              application cannot log in there (7-0123456789)
               Fix: Unlock it, and run
               `dmctl --master-addr dm1:8261 cutover shop --dry-run` again.
                 ALTER USER 'app'@'10.0.0.%', 'app'@'10.0.0.%', 'app'@'10.0.0.%', 'app'@'10.0.0.%' ACCOUNT UNLOCK;
-            To cut over anyway, add --accept accounts
+              Or accept it:
+                dmctl --master-addr dm1:8261 cutover --dry-run shop --accept 7-0123456789
 
           Statistics  not checked  No table was examined.
 

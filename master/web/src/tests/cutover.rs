@@ -44,9 +44,9 @@ fn buttons(html: &str) -> Vec<&str> {
 
 #[test]
 fn a_form_chooses_options_but_no_traffic_command() {
-    let start = action("do=cutover&task=t&accept=schema&accept=settings&max-downtime=2m&pause-command=id&commands=id");
-    assert_eq!(start.command_line(), "dmctl cutover t --accept 'schema,settings' --max-downtime 2m");
-    let accept = vec!["schema".into(), "settings".into()];
+    let start = action("do=cutover&task=t&accept=1-a&accept=1-a,2-b&max-downtime=2m&pause-command=id&commands=id");
+    assert_eq!(start.command_line(), "dmctl cutover t --accept '1-a,2-b' --max-downtime 2m");
+    let accept = vec!["1-a".into(), "2-b".into()];
     let options = Some(pb::CutoverOptions { accept, max_downtime_ms: 120_000, ..Default::default() });
     let request = pb::StartCutoverRequest { task: "t".into(), options, attended: false, commands: Vec::new() };
     assert_eq!(start.request(), Request::StartCutover(request));

@@ -2,7 +2,7 @@
 
 use dm_cutover_machine::{
     Cause, CommitPoint, Event, Options, Secret, Step,
-    checklist::{Checklist, Finding, Item, Severity, Topic},
+    checklist::{Checklist, Finding, FindingId, Item, Severity, Topic},
     options::{BlockKind, Traffic, TrafficCommand},
     plan::{Account, Plan, Restriction, WriteBlock},
 };
@@ -30,9 +30,9 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         subtasks: vec![SubtaskFiles { source: source(1), address: text(), source_file: file.clone(), task_file: file }],
         target_address: text(),
     };
-    let finding = Finding { severity: Severity::Blocks, code: 7, text: text(), fix: text(), command: text() };
-    let checklist =
-        Checklist { items: vec![Item::new(Topic::Data, text(), vec![finding])], accepted: [Topic::Data].into() };
+    let finding = Finding { severity: Severity::Blocks, code: 7, text: text(), fix: text(), command: text(), id: None };
+    let accepted = FindingId::parse("7-0123456789").into_iter().collect();
+    let checklist = Checklist { items: vec![Item::new(Topic::Data, text(), vec![finding])], accepted };
     let account = Account { user: text(), host: text() };
     let restrictions = vec![Restriction::ReadOnly, Restriction::LockedAccount(account.clone())];
     let block = WriteBlock { source: source(1), kind: BlockKind::Server, restrictions, writers: vec![account] };

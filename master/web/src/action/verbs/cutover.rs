@@ -7,7 +7,7 @@ use crate::action::{Action, Request, Verb};
 /// The parameter with the ID of the cutover that a page has shown. With it, an outdated page cannot affect a later one.
 pub const CUTOVER_ID: &str = "cutover-id";
 
-const OPTIONS: &[&str] = &["block", "accounts", "accept", "skip", "max-downtime", "max-hold"];
+const OPTIONS: &[&str] = &["block", "accounts", "accept", "revoke", "skip", "max-downtime", "max-hold"];
 const SWITCHES: &[(&str, &str)] = &[
     ("stop-others", "Allow a write block that also stops clients outside the migration."),
     ("no-reverse", "Start no reverse task."),
@@ -172,6 +172,7 @@ fn options(action: &Action) -> pb::CutoverOptions {
         accounts: list("accounts"),
         stop_others: action.has("stop-others"),
         accept: list("accept"),
+        revoke: list("revoke"),
         skip: list("skip"),
         recompare: action.has("recompare"),
         reverse: action.has("no-reverse").then_some(false),

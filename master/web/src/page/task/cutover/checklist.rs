@@ -43,7 +43,7 @@ pub(super) fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
 pub(super) fn finding_tone(finding: &pb::CutoverFinding) -> Tone {
     match finding.severity() {
         Some(FindingSeverity::Blocks) => Tone::Bad,
-        Some(FindingSeverity::Warning) => Tone::Warn,
+        Some(FindingSeverity::Warning | FindingSeverity::Accepted) => Tone::Warn,
         Some(FindingSeverity::NotChecked) | None => Tone::Neutral,
     }
 }
@@ -52,20 +52,23 @@ fn badge(item: &pb::CutoverItem) -> Markup {
     match item.state() {
         Some(ItemState::Ok) => ui::badge(Tone::Good, "OK"),
         Some(ItemState::Blocks) => ui::badge(Tone::Bad, &item.state),
-        Some(ItemState::Warning | ItemState::Accepted) => ui::badge(Tone::Warn, &item.state),
+        Some(ItemState::Warning | ItemState::Partial | ItemState::Accepted) => ui::badge(Tone::Warn, &item.state),
         Some(ItemState::NotChecked) | None => ui::badge(Tone::Neutral, &item.state),
     }
 }
 
 fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Action>) -> Markup {
-    let (open, folded) = item.findings.split_at(item.findings.len().min(N_OPEN_FINDINGS));
+    // One checkbox accepts all findings that have an id and block, so none of them is hidden.
+    let last_acceptable = item.findings.iter().rposition(|it| it.blocks() && !it.id.is_empty());
+    let n_open = last_acceptable.map_or(0, |idx| idx + 1).max(N_OPEN_FINDINGS);
+    let (open, folded) = item.findings.split_at(item.findings.len().min(n_open));
     let shown = |it: &pb::CutoverFinding| {
-        let tone = if item.state() == Some(ItemState::Accepted) { Tone::Warn } else { finding_tone(it) };
+        let tone = finding_tone(it);
         // Only the fixes of Data are commands on this task.
         let workaround =
             if item.name == Topic::Data.name() && it.command.is_empty() { it.fix.clone() } else { String::new() };
         let actions = suggested(&pb::ProcessError { workaround, ..Default::default() }, &[("task", task)], None);
-        html! { div.found.(tone) { (finding(frame, it)) (ui::fixes(frame, &actions)) } }
+        html! { div.found.(tone) { (finding(frame, it)) (ui::fixes(frame, &actions)) (acceptance(it, options)) } }
     };
     html! {
         li data-key=(item.name) data-item=(item.name) data-state=(item.state) {
@@ -84,15 +87,30 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
     }
 }
 
+/// The checkbox that accepts a finding, or revokes that. Either takes effect with the form's next request.
+fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup {
+    let is_accepted = finding.severity() == Some(FindingSeverity::Accepted);
+    html! {
+        @if is_accepted { div { (ui::badge(Tone::Warn, "Accepted")) } }
+        @if options.is_some() && !finding.id.is_empty() {
+            @let (name, label) = if is_accepted { ("revoke", "Let this block again.") } else { ("accept", "Accept this, although the application may break.") };
+            label.check data-key=(format!("{name}-{}", finding.id)) {
+                input type="checkbox" name=(name) value=(finding.id);
+                span { (label) small { "--" (name) " " (finding.id) } }
+            }
+        }
+    }
+}
+
 fn decisions(item: &pb::CutoverItem, options: &Action) -> Markup {
-    let is_accepted = options.get("accept").split(',').any(|name| name == item.name);
     let consent = CUTOVER.switches.iter().filter(|(name, _)| *name == "stop-others" && needs_consent(item));
+    let ids = item.open_ids();
     html! {
         @for (name, label) in consent { (form::checkbox(name, options.has(name), html! { (label) small { "--" (name) } })) }
-        @if item.acceptable {
-            label.check data-key="accept" {
-                input type="checkbox" name="accept" value=(item.name) checked[is_accepted];
-                span { "Accept this, although the application may break." small { "--accept " (item.name) } }
+        @if ids.len() > 1 {
+            label.check data-key="accept-listed" {
+                input type="checkbox" name="accept" value=(ids.join(","));
+                span { "Accept the " (plural(ids.len(), "listed finding")) ", although the application may break." }
             }
         }
     }

@@ -44,7 +44,8 @@ impl<'a> Plan<'a> {
             past,
             dry_run,
             checklist: refused.or(checked),
-            action: action.with("recompare", ""),
+            // The leader remembers acceptances, so the next request does not repeat them.
+            action: action.with("recompare", "").with("accept", "").with("revoke", ""),
             may_start: refused.is_none() && checked.is_some_and(|(list, _)| list.may_start),
         }
     }
