@@ -56,10 +56,16 @@ pub struct Review {
 }
 
 /// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the target and will unlock.
+/// `is_set_by_sessions` says whether all recorded sessions set a variable by themselves.
 ///
 /// # Errors
 /// A server does not answer. A missing privilege is a finding.
-pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[Account]) -> Result<Review> {
+pub async fn review(
+    migration: &Migration,
+    inventory: &Inventory,
+    own_locks: &[Account],
+    is_set_by_sessions: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Review> {
     migration.say("the comparison of schemas, objects, accounts and settings");
     let of_objects = async {
         // First, so that it notices every change that the review may have missed.
@@ -70,7 +76,7 @@ pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[A
     };
     let of_tables = async {
         let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
-        Result::Ok((item, repairs, settings::review(migration, inventory, collations).await?))
+        Result::Ok((item, repairs, settings::review(migration, inventory, collations, is_set_by_sessions).await?))
     };
     let ((fingerprint, objects, (accounts, account_scripts)), (schema, repairs, settings), statistics) = tokio::try_join!(
         Box::pin(of_objects),

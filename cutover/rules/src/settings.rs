@@ -78,6 +78,9 @@ pub struct Settings {
 /// A setting of the target that may break the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingDifference {
+    pub variable: &'static str,
+    /// What identifies the difference, if `text` omits a value or has one that changes by itself.
+    pub values: Option<String>,
     /// Continues "in the target, …".
     pub text: String,
     /// `variable = value`, if SET GLOBAL can remove the difference.
@@ -123,22 +126,26 @@ impl Settings {
             let text = format!("`max_connections` is {limit}, and the source has had {}", self.n_peak_connections);
             let own = self.value("max_connections").and_then(|it| it.parse().ok()).unwrap_or(0);
             let assignment = Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
-            found.push(SettingDifference { text, assignment });
+            found.push(SettingDifference {
+                variable: "max_connections",
+                values: Some(limit.to_string()),
+                text,
+                assignment,
+            });
         }
         // With 1, the source does not even show how the application spells its names.
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
         if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
             let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
-            found.push(SettingDifference { text, assignment: None });
+            found.push(SettingDifference { variable: "lower_case_table_names", values: None, text, assignment: None });
         }
         found
     }
 
-    /// Those differences that explain why a statement behaves differently, by session variable.
-    pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<(&'static str, SettingDifference)> {
+    /// Those differences that explain why a statement behaves differently.
+    pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<SettingDifference> {
         let found = [self.time_zone(target), self.sql_mode(target), self.connection_collation(target, usage)];
-        let named = ["time_zone", "sql_mode", "collation_connection"].into_iter().zip(found);
-        named.filter_map(|(name, difference)| Some((name, difference?))).collect()
+        found.into_iter().flatten().collect()
     }
 
     fn value(&self, name: &str) -> Option<&str> {
@@ -150,7 +157,7 @@ impl Settings {
         self.variables.get(name).or_else(|| self.variables.get(alias)).map(String::as_str)
     }
 
-    fn variable(&self, target: &Self, name: &str) -> Option<SettingDifference> {
+    fn variable(&self, target: &Self, name: &'static str) -> Option<SettingDifference> {
         let (own, other) = (self.value(name)?, target.variables.get(name)?);
         let size = |value: &str| match value.parse::<f64>() {
             Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
@@ -161,6 +168,8 @@ impl Settings {
         let differs = if EQUAL.contains(&name) { !own.eq_ignore_ascii_case(other) } else { size(other)? < size(own)? };
         let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { quote_text(own) };
         (differs && !is_unused).then(|| SettingDifference {
+            variable: name,
+            values: None,
             text: format!("`{name}` is {other} instead of {own}"),
             assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
         })
@@ -172,6 +181,8 @@ impl Settings {
             [self, target].map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
         let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
         (!own.eq_ignore_ascii_case(other)).then(|| SettingDifference {
+            variable: "init_connect",
+            values: Some(format!("{own:?} {other:?}")),
             text: "`init_connect` differs from the source's".to_owned(),
             assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", quote_text(own))),
         })
@@ -194,6 +205,8 @@ impl Settings {
             _ => self.value("time_zone").filter(|it| *it != "SYSTEM").map(str::to_owned),
         };
         (self.offsets_seconds != target.offsets_seconds).then(|| SettingDifference {
+            variable: "time_zone",
+            values: None,
             text: format!("`time_zone` is {} instead of {}", describe(target), describe(self)),
             assignment: zone.map(|zone| format!("time_zone = {}", quote_text(&zone))),
         })
@@ -211,6 +224,8 @@ impl Settings {
         let modes: Vec<&str> = kept.chain(&lost).copied().collect();
         let is_possible = target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
         (!parts.is_empty()).then(|| SettingDifference {
+            variable: "sql_mode",
+            values: None,
             text: format!("`sql_mode` {}", parts.join(", and ")),
             assignment: is_possible.then(|| format!("sql_mode = {}", quote_text(&modes.join(",")))),
         })
@@ -237,7 +252,7 @@ impl Settings {
             _ => None,
         };
         let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
-        Some(SettingDifference { text, assignment })
+        Some(SettingDifference { variable: "collation_connection", values: None, text, assignment })
     }
 
     /// Some drivers adopt it for their connections, with its charset.
@@ -245,6 +260,8 @@ impl Settings {
         let [own, other] = [self, target].map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
         let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
         Some(SettingDifference {
+            variable: "collation_server",
+            values: None,
             text: format!("`collation_server` is {other} instead of {wanted}"),
             assignment: Some(format!("collation_server = {}", quote_text(&wanted.replace("utf8mb3", "utf8")))),
         })
@@ -342,6 +359,16 @@ mod tests {
         assert_eq!(fixes(&with("SET NAMES utf8"), &with("")), "init_connect = 'SET NAMES utf8'");
         assert_eq!(fixes(&with("CALL audit.login"), &with("")), "-");
         assert_eq!(fixes(&with(""), &with("SET autocommit = 0")), "-");
+    }
+
+    #[test]
+    fn the_values_of_a_difference_have_no_counter_and_omit_nothing() {
+        let values =
+            |source: &Settings, target| source.differences(&server(target), &Usage::default()).remove(0).values;
+        let (source, busier) = (server(""), Settings { n_peak_connections: 120, ..server("") });
+        assert_eq!(values(&source, "max_connections=99"), Some("99".to_owned()));
+        assert_eq!(values(&busier, "max_connections=99"), Some("99".to_owned()));
+        assert_ne!(values(&source, "init_connect=a"), values(&source, "init_connect=b"));
     }
 
     #[test]

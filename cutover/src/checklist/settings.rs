@@ -5,9 +5,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use dm_cutover_machine::checklist::{Item, Severity, Topic};
+use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_cutover_rules::settings::{SettingDifference, Settings, Usage};
-use dm_model::Product;
+use dm_model::{
+    Product,
+    error::{Class, Code, Coded, Level, Scope},
+};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
@@ -19,11 +22,36 @@ use crate::{
 const N_WEEKS: u64 = 53;
 const WEEK_SECONDS: u64 = 7 * 24 * 3600;
 
-/// `collations`: as in [`Usage`].
+/// What the operator should know, although it does not block.
+#[derive(Debug, thiserror::Error)]
+enum SettingNote {
+    #[error("in the target, {difference}, but all recorded sessions set it by themselves")]
+    SetBySessions { difference: String },
+    #[error("the server changes from {from} to {to}, and drivers choose their SQL when they connect")]
+    OtherProduct { from: Product, to: Product },
+}
+
+impl Coded for SettingNote {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::SetBySessions { .. } => {
+                (61720, "Change nothing, unless a client or job that was not recorded relies on the server's value.")
+            }
+            Self::OtherProduct { .. } => (
+                61721,
+                "Restart the application after the switch, also behind a proxy. Frameworks such as Django and SQLAlchemy detect the server once, and keep using its dialect.",
+            ),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// `collations`: as in [`Usage`]. `is_set_by_sessions`: as for [`review`](super::review).
 pub(crate) async fn review(
     migration: &Migration,
     inventory: &Inventory,
     collations: BTreeSet<(String, String)>,
+    is_set_by_sessions: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Item> {
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut server = migration.connect_target().await?;
@@ -36,8 +64,12 @@ pub(crate) async fn review(
         is_way_back: is_way_back(migration),
     };
     let mut differences: Vec<SettingDifference> = Vec::new();
+    let mut other_product = None;
     for source in &migration.sources {
         let settings = read(&mut source.connect().await?, now_seconds).await?;
+        if settings.product != target.product {
+            other_product = Some(SettingNote::OtherProduct { from: settings.product, to: target.product });
+        }
         for difference in settings.differences(&target, &usage) {
             if !differences.contains(&difference) {
                 differences.push(difference);
@@ -46,16 +78,24 @@ pub(crate) async fn review(
     }
     // A difference that was accepted for the cutover must not stand in the way of going back.
     let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
-    let finding = |SettingDifference { text: difference, assignment }| match assignment {
-        Some(assignment) => ChecklistProblem::Setting { difference }.with_sql(
-            severity,
-            &migration.target_address(),
-            [set_globally(server.facts(), &assignment)],
-        ),
-        None => ChecklistProblem::SettingBeyondReach { difference }.finding(severity),
+    let finding = |SettingDifference { variable, values, text: difference, assignment }| {
+        if is_set_by_sessions(variable) {
+            return Finding::new(Severity::Warning, &SettingNote::SetBySessions { difference });
+        }
+        let values = format!("{variable} {}", values.as_ref().unwrap_or(&difference));
+        let finding = match assignment {
+            Some(assignment) => ChecklistProblem::Setting { difference }.with_sql(
+                severity,
+                &migration.target_address(),
+                [set_globally(server.facts(), &assignment)],
+            ),
+            None => ChecklistProblem::SettingBeyondReach { difference }.finding(severity),
+        };
+        finding.about([values])
     };
+    let drivers = other_product.map(|note| Finding::new(Severity::Warning, &note));
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of new sessions.";
-    Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).collect()))
+    Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).chain(drivers).collect()))
 }
 
 /// The variables of [`Settings::session_differences`], each with the statement that aligns the target, if there is one.
@@ -71,7 +111,7 @@ pub async fn session_differences(
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let (own, other) = (read(source, now_seconds).await?, read(target, now_seconds).await?);
     let found = own.session_differences(&other, &Usage { collations, ..Usage::default() }).into_iter();
-    Ok(found.map(|(name, it)| (name, it.assignment.map(|it| set_globally(target.facts(), &it)))).collect())
+    Ok(found.map(|it| (it.variable, it.assignment.map(|it| set_globally(target.facts(), &it)))).collect())
 }
 
 /// The statement that changes a global variable, across restarts where the server can.

@@ -77,12 +77,13 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
     });
     let own_locks: Vec<_> = own_locks.collect();
-    let review = Box::pin(checklist::review(migration, &inventory, &own_locks)).await?;
     let last = status.leading.statements.last(&migration.task);
     let throttles = throttles(&state, &migration.task);
     let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
-    let statements =
+    let (statements, own_variables) =
         dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
+    let is_set_by_sessions = |name: &str| own_variables.contains(name);
+    let review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
     let key = status.context.secret_key.as_ref();
     let mut way_back = Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();

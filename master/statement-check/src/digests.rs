@@ -61,7 +61,7 @@ pub(crate) async fn read(source: &Source, server: &mut Inspector, tally: &mut Ta
 }
 
 /// Digests name no account. DM's sessions have no default database, only read, and quote every table with its database.
-fn is_own(digest: &str, sample: &str) -> bool {
+pub(crate) fn is_own(digest: &str, sample: &str) -> bool {
     let is_write = ["INSERT", "UPDATE", "DELETE", "REPLACE", "CALL"].iter().any(|it| digest.starts_with(it));
     !is_write && (sample.is_empty() || sample.contains("`.`") || sample.contains("`.\t") || sample.ends_with("..."))
 }

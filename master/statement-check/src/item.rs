@@ -10,6 +10,7 @@ use dm_model::{
     shell_word,
 };
 use dm_statement::verdict::{Count, Effect, Report};
+use dm_workload::Variables;
 
 use crate::{Job, Proxied, Request, Throttles, message::coverage};
 
@@ -40,6 +41,8 @@ impl Coded for StatementProblem {
 
 /// Checks the statements now, with the log of the task's `last` job if it had one. If this check fails, runs out
 /// of time, or compares less than that job did, the findings of that job still count.
+///
+/// Also returns the variables that all recorded sessions set by themselves.
 pub async fn checklist_item(
     migration: &Migration,
     inventory: &Inventory,
@@ -47,7 +50,7 @@ pub async fn checklist_item(
     throttles: Throttles,
     proxied: Proxied,
     last: Option<&Job>,
-) -> Item {
+) -> (Item, Variables) {
     let request =
         Request { workload: last.and_then(|job| job.log.as_deref()), proxied, time_limit: TIME_LIMIT, throttles };
     let began = Instant::now();
@@ -67,6 +70,7 @@ pub async fn checklist_item(
         };
         let finding = Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));
         Finding { fix: it.cause.fix.clone(), ..finding }
+            .about([&it.cause.text])
             .with_command(migration.target_address().script(it.cause.commands.clone()))
     });
     let command = format!("dmctl check-statements {}", shell_word(migration.task.as_str()));
@@ -80,7 +84,12 @@ pub async fn checklist_item(
     if !findings.is_empty() && report.total.n_kinds > 0 {
         summary += &format!(" `{command}` shows examples.");
     }
-    Item::new(Topic::Statements, summary, findings)
+    let mut item = Item::new(Topic::Statements, summary, findings);
+    if report.checked.n_kinds > 0 {
+        let calls = plural(report.total.n_calls, "recorded call");
+        item = item.with_evidence(format!("{}% of {calls}", report.checked_percent()));
+    }
+    (item, report.own_variables.unwrap_or_default())
 }
 
 /// Adds the findings of `earlier` that an incomplete check has not reached.

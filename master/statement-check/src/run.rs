@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     catalog::Catalog,
+    digests::is_own,
     session::TrialConnection,
     trial::{Servers, Trial},
 };
@@ -33,6 +34,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const CONFIRM_EVERY: Duration = Duration::from_secs(3);
 /// A target that is further behind is not compared.
 const MAX_LAG: Duration = Duration::from_secs(30);
+/// The statements that can use a table without the word FROM.
+const WRITE_VERBS: [&str; 4] = ["INSERT", "UPDATE", "REPLACE", "CALL"];
 
 pub(crate) struct Run<'a, S> {
     pub(crate) migration: &'a Migration,
@@ -85,6 +88,7 @@ impl<S: TaskStatus> Run<'_, S> {
             }
         }
         add_outcomes(&trials, tally);
+        add_sessions(&trials, tally);
         Ok(trials.iter().filter_map(|it| it.1.as_ref()).any(uses_task))
     }
 
@@ -215,6 +219,21 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
         }
         let (database, text) = (kind.database.clone(), kind.pattern.clone());
         tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
+    }
+}
+
+/// Counts the statements that may use the task's tables, including those that DM could not analyse. Others often precede
+/// the session's SET, and DM's own sessions are no part of the application.
+fn add_sessions(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
+    for (Trial { kind, sample, .. }, analysis) in trials {
+        let pattern = kind.pattern.to_ascii_uppercase();
+        let verb = pattern.split([' ', '(']).find(|word| !word.is_empty()).unwrap_or_default();
+        let is_opaque = matches!(analysis, None | Some(Analysis::Unchecked(_)));
+        let has_table = WRITE_VERBS.contains(&verb) || pattern.contains("FROM");
+        let may_use_task = analysis.as_ref().is_some_and(uses_task) || (is_opaque && has_table);
+        if may_use_task && !(kind.database.is_empty() && is_own(verb, sample.sql.reveal())) {
+            tally.add_sessions(kind.own_variables);
+        }
     }
 }
 

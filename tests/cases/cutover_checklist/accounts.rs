@@ -37,7 +37,11 @@ pub(crate) async fn an_account_is_followed_until_it_can_log_in(shop: &Shop<'_>) 
     shop.target.execute_as_root(&["ALTER USER app ACCOUNT LOCK"]).await?;
     let (migration, own_locks) = (shop.migration("dm")?, [Account { user: "app".into(), host: "%".into() }]);
     let inventory = ok(Inventory::read(&migration).await)?;
-    expect(&ok(Box::pin(checklist::review(&migration, &inventory, &own_locks)).await)?, Topic::Accounts, &[])?;
+    expect(
+        &ok(Box::pin(checklist::review(&migration, &inventory, &own_locks, &|_| false)).await)?,
+        Topic::Accounts,
+        &[],
+    )?;
     shop.source.execute_as_root(&["GRANT SELECT, UPDATE ON shop.orders TO app"]).await?;
     shop.fix(Topic::Accounts, &[61555, 61556]).await?;
     Ok(shop.log_in("new").await?.query_drop("UPDATE orders SET note = 'a'").await?)

@@ -102,7 +102,7 @@ pub(crate) fn migration(
 
 pub(crate) async fn review(migration: &Migration) -> Result<Review> {
     let inventory = ok(Inventory::read(migration).await)?;
-    ok(Box::pin(checklist::review(migration, &inventory, &[])).await)
+    ok(Box::pin(checklist::review(migration, &inventory, &[], &|_| false)).await)
 }
 
 pub(crate) fn item(review: &Review, topic: Topic) -> &Item {

@@ -57,7 +57,9 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
     obey(&shop.review().await?, Topic::Settings, shop.target).await?;
     let after = works(shop.target, "moved").await?;
     ensure!(expected.iter().zip(after).all(|(needed, works)| works || !needed), "{expected:?} {after:?}");
-    shop.expect(Topic::Settings, &[]).await.map(drop)
+    let product = |server: &dm_tests::Server| (server.kind(), server.version() == dm_tests::Version::TIDB);
+    let drivers: &[u32] = if product(shop.source) == product(shop.target) { &[] } else { &[61721] };
+    shop.expect(Topic::Settings, drivers).await.map(drop)
 }
 
 pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {

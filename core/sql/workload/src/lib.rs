@@ -23,10 +23,12 @@ mod sampler;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod variables;
 mod workload;
 
 pub use log::LogReader;
 pub use sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
 pub use sampler::{Sampler, Shape};
 pub use settings::Settings;
+pub use variables::Variables;
 pub use workload::{Kind, Workload};

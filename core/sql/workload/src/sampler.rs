@@ -26,8 +26,9 @@ struct Calls {
 
 impl Shape {
     pub fn of(database: &[u8], settings: &Settings, mut sql: &[u8]) -> Self {
+        let own = settings.own_variables().0.to_le_bytes();
         let settings = [settings.sql_mode(), settings.time_zone(), settings.charset(), settings.collation()];
-        let mut shape = Self(0xcbf2_9ce4_8422_2325).with(database);
+        let mut shape = Self(0xcbf2_9ce4_8422_2325).with(database).with(&own);
         for value in settings {
             shape = shape.with(value.unwrap_or("?").as_bytes());
         }

@@ -3,6 +3,8 @@
 use dm_ddl::{ParseContext, SqlMode, lexer::lex};
 use serde::{Deserialize, Serialize};
 
+use crate::variables::Variables;
+
 /// Longer than the list of all SQL modes.
 const MAX_VALUE_BYTES: usize = 1024;
 
@@ -14,6 +16,9 @@ pub struct Settings {
     time_zone: Option<String>,
     charset: Option<String>,
     collation: Option<String>,
+    /// Those that have a constant value, which does not depend on the server's configuration.
+    #[serde(default)]
+    own: Variables,
 }
 
 impl Settings {
@@ -33,6 +38,15 @@ impl Settings {
     /// `collation_connection`, which takes precedence over [`Self::charset`].
     pub fn collation(&self) -> Option<&str> {
         self.collation.as_deref().filter(is_plain)
+    }
+
+    /// The variables whose global values do not apply to this session.
+    pub(crate) fn own_variables(&self) -> Variables {
+        let mut own = self.own;
+        // The servers differ only in the default collation of utf8mb4.
+        let has_other_charset = self.charset().is_some_and(|name| !name.eq_ignore_ascii_case("utf8mb4"));
+        own.set("collation_connection", self.collation().is_some() || has_other_charset);
+        own
     }
 
     /// How `server` reads this session's statements.
@@ -84,8 +98,17 @@ impl Settings {
             match unscoped {
                 ["names", _] => (self.charset, self.collation) = (value(0), None),
                 ["names", _, "collate", _] => (self.charset, self.collation) = (value(2), value(0)),
+                // Without SESSION, it applies only to the next transaction.
+                ["transaction", "isolation", ..] if lower[0] != "transaction" => {
+                    self.own.set("transaction_isolation", true);
+                }
                 [name, "=", expression @ ..] | [name, ":", "=", expression @ ..] => {
                     let value = value(0).filter(|_| expression.len() == 1);
+                    let is_constant = value.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("system"));
+                    // `SET @@transaction_isolation` applies only to the next transaction, too.
+                    if !(name.ends_with("_isolation") && lower.starts_with(&["@", "@", *name])) {
+                        self.own.set(name, is_constant);
+                    }
                     match *name {
                         "sql_mode" => self.sql_mode = value,
                         "time_zone" => self.time_zone = value,

@@ -187,3 +187,44 @@ proptest! {
         read(&format!("\t\t 1 Query\t{sql}"));
     }
 }
+
+#[test]
+fn a_variable_is_a_sessions_own_only_while_it_has_a_constant() {
+    for (sql, name, is_own) in [
+        ("SET /* open */ group_concat_max_len = 262144, `sql_mode` = ''", "sql_mode", true),
+        ("SET /* open */ group_concat_max_len = 262144, `sql_mode` = ''", "group_concat_max_len", true),
+        ("SET sql_mode = ''", "time_zone", false),
+        ("SET sql_mode = CONCAT(@@sql_mode, ',ANSI')", "sql_mode", false),
+        ("SET sql_mode = ''; SET sql_mode = DEFAULT", "sql_mode", false),
+        ("SET GLOBAL sql_mode = ''", "sql_mode", false),
+        ("SET time_zone = 'SYSTEM'", "time_zone", false),
+        ("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED", "tx_isolation", true),
+        ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "tx_isolation", false),
+        ("SET @@transaction_isolation = 'READ-COMMITTED'", "tx_isolation", false),
+        ("SET NAMES utf8mb4", "collation_connection", false),
+        ("SET NAMES utf8mb4 COLLATE utf8mb4_bin", "collation_connection", true),
+    ] {
+        let mut settings = Settings::default();
+        settings.apply(sql);
+        assert_eq!(settings.own_variables().contains(name), is_own, "{sql}");
+    }
+}
+
+#[test]
+fn one_call_without_a_variable_counts_although_its_sample_is_not_kept() {
+    let (mut workload, mut merged) = (Workload::default(), Workload::default());
+    let mut record = |set: &str, id: u32| {
+        let mut settings = Settings::default();
+        settings.apply(set);
+        let sql = Sql::new(format!("SELECT a FROM t WHERE id = {id}"));
+        // A sample that is less complete than the others is never kept.
+        let form = if id == 1 { Form::Complete } else { Form::Digest };
+        workload.record("shop", Sample { sql, form, settings }, 1);
+    };
+    record("SET sql_mode = '', autocommit = 1", 1);
+    record("SET autocommit = 1", 2);
+    merged.merge(&workload);
+    let kinds = merged.kinds();
+    assert_eq!((kinds.len(), kinds[0].samples.len()), (1, 1));
+    assert!(kinds[0].own_variables.contains("autocommit") && !kinds[0].own_variables.contains("sql_mode"));
+}

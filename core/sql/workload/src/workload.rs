@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::pattern::Pattern;
 use crate::redaction::redact;
 use crate::sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
+use crate::variables::Variables;
 
 /// A workload travels in one gRPC message.
 const MAX_BYTES: usize = 3 << 20;
 /// Further samples leave the rest of [`MAX_BYTES`] to new kinds.
 const MAX_BYTES_FOR_FURTHER_SAMPLES: usize = MAX_BYTES / 2;
 /// Field names and punctuation of a serialized kind or sample.
-const OVERHEAD_BYTES: usize = 128;
+const OVERHEAD_BYTES: usize = 144;
 /// Each sample costs a query on both servers.
 const MAX_SAMPLES: usize = 12;
 /// Samples with the same settings and classes of values.
@@ -41,6 +42,9 @@ pub struct Kind {
     pub n_calls: u64,
     /// All of the most complete [`Form`] that was seen.
     pub samples: Vec<Sample>,
+    /// The variables that the session of every call had set by itself, including the calls without a sample.
+    #[serde(default)]
+    pub own_variables: Variables,
     /// [`Pattern::classes`] of each sample.
     classes: Vec<u8>,
 }
@@ -50,6 +54,11 @@ impl Workload {
     /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. Of any other
     /// statement, only the first two words and the qualified names are kept.
     pub fn record(&mut self, database: &str, sample: Sample, n_calls: u64) {
+        let own_variables = sample.settings.own_variables();
+        self.add(database, sample, n_calls, own_variables);
+    }
+
+    fn add(&mut self, database: &str, sample: Sample, n_calls: u64, own_variables: Variables) {
         let mut sample = redact(database, sample);
         let Pattern { text: mut pattern, classes } = Pattern::of(&sample);
         if pattern.len() > MAX_STATEMENT_BYTES {
@@ -67,6 +76,7 @@ impl Workload {
             Ok(kind_idx) => {
                 let kind = &mut self.kinds[kind_idx];
                 kind.n_calls = kind.n_calls.saturating_add(n_calls);
+                kind.own_variables = kind.own_variables.intersection(own_variables);
                 if size_bytes <= MAX_BYTES_FOR_FURTHER_SAMPLES && kind.offer(sample, classes) {
                     self.size_bytes = size_bytes;
                 }
@@ -80,7 +90,7 @@ impl Workload {
                 let database = database.to_owned();
                 self.kinds.insert(
                     kind_idx,
-                    Kind { database, pattern, n_calls, samples: vec![sample], classes: vec![classes] },
+                    Kind { database, pattern, n_calls, samples: vec![sample], own_variables, classes: vec![classes] },
                 );
             }
         }
@@ -92,7 +102,7 @@ impl Workload {
         for kind in other.kinds() {
             let mut n_calls = kind.n_calls;
             for sample in &kind.samples {
-                self.record(&kind.database, sample.clone(), std::mem::take(&mut n_calls));
+                self.add(&kind.database, sample.clone(), std::mem::take(&mut n_calls), kind.own_variables);
             }
         }
     }

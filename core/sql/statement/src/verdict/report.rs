@@ -1,5 +1,7 @@
 //! The result of a check. Only an [`Example`] has values of the application.
 
+use dm_workload::Variables;
+
 /// What a check found, and how much of the workload it covers.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
@@ -15,6 +17,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// What was not checked, the most calls first. A gap of unknown size has a count of 0.
     pub gaps: Vec<Gap>,
+    /// The variables that every session had set by itself when it used the task's tables. `None` without such a session.
+    pub own_variables: Option<Variables>,
 }
 
 /// An amount of workload. A kind is a statement without its values.

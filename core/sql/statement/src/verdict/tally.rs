@@ -2,6 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use dm_workload::Variables;
+
 use crate::verdict::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked};
 
 const N_SHOWN: usize = 5;
@@ -75,6 +77,11 @@ impl Tally {
     pub fn add_gap(&mut self, reason: Unchecked, n_calls: u64) {
         self.report.total.add(0, n_calls);
         self.gaps.entry(reason).or_default().count.add(0, n_calls);
+    }
+
+    /// Adds sessions that used the task's tables, and had set the variables `own` by themselves.
+    pub fn add_sessions(&mut self, own: Variables) {
+        self.report.own_variables = Some(self.report.own_variables.map_or(own, |others| others.intersection(own)));
     }
 
     /// Adds a finding without statements.
