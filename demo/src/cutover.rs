@@ -52,11 +52,12 @@ async fn replicate(env: &Environment) -> Result<()> {
 async fn cut_over(env: &mut Environment) -> Result<()> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
     dmctl.arg(format!("--master-addr={}", env.cluster()?.master_addrs().join(",")));
-    dmctl.args(["cutover", TASK, "--max-hold=10s", "--max-downtime=2m", "--timeout=4m"]);
+    let mut words = vec!["cutover", TASK, "--max-hold=10s", "--max-downtime=2m", "--timeout=4m"];
     if env.target().version() == Version::TIDB {
         // TiDB has no binlog, and its default `sql_mode` is not MariaDB's.
-        dmctl.args(["--no-reverse", "--accept=settings"]);
+        words.extend(["--no-reverse", "--accept-items=settings"]);
     }
+    dmctl.args(env.dmctl()?.with_finding_ids(&words).await?);
     let ended = dmctl.current_dir(env.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, ended).await.context("wait for the cutover")??;
     let printed = [output.stdout, output.stderr].concat();

@@ -1,5 +1,7 @@
 //! `dmctl cutover` between MariaDB, MySQL and TiDB.
 
+#[path = "cutover/findings.rs"]
+mod findings;
 #[path = "cutover/fixture.rs"]
 mod fixture;
 #[path = "cutover/objects.rs"]

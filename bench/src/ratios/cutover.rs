@@ -153,7 +153,8 @@ pub(super) fn outage_text(report: &Value) -> String {
 /// The comparison of all tables may take longer than the test harness allows for a command.
 pub(super) async fn cut_over(cluster: &Cluster, task: &str, flags: &[&str]) -> Result<Value> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
-    dmctl.args(["--master-addr", &cluster.master_addrs().join(","), "cutover", task, "--watch", "1ms"]).args(flags);
+    let words = cluster.dmctl().with_finding_ids(&[&["cutover", task, "--watch", "1ms"], flags].concat()).await?;
+    dmctl.args(["--master-addr", &cluster.master_addrs().join(",")]).args(words);
     let output = dmctl.current_dir(cluster.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, output).await.context("wait for dmctl cutover")??;
     let report = String::from_utf8_lossy(&output.stdout);

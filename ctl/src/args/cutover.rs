@@ -299,7 +299,8 @@ mod tests {
         ] {
             assert!(parse(words).is_none(), "{words}");
         }
-        let all = "shop --accept rollback,schema --pause-command a --switch-command b --resume-command c";
+        let all =
+            "shop --accept 61561-0123456789,61540-abcdef0123 --pause-command a --switch-command b --resume-command c";
         for words in [all, &format!("{all} --dry-run"), &format!("rehearse {all}"), "abort shop --resume-command c"] {
             assert!(parse(words).is_some(), "{words}");
         }

@@ -106,11 +106,11 @@ impl Coded for ChecklistProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Schema { .. } => {
-                (61540, "Alter the target's tables. If they differ on purpose, add `--accept schema`.")
+                (61540, "Alter the target's tables. If they differ on purpose, accept this finding.")
             }
             Self::SchemaBeyondRepair { .. } => (
                 61541,
-                "DM has no statement that fixes this. The schema script lists every such table. Adapt the application, and add `--accept schema`.",
+                "DM has no statement that fixes this. The schema script lists every such table. Adapt the application, and accept this finding.",
             ),
             Self::OtherCollation { .. } => (
                 61567,
@@ -131,13 +131,13 @@ impl Coded for ChecklistProblem {
             Self::Unprivileged { .. } => (61545, "Grant the privileges in the target."),
             Self::Restricted { .. } => (
                 61546,
-                "Set `log_bin_trust_function_creators` in the provider's console. If that is not enough, add `--accept objects`, and run the objects script without its DEFINER clauses after the cutover.",
+                "Set `log_bin_trust_function_creators` in the provider's console. If that is not enough, accept this finding, and run the objects script without its DEFINER clauses after the cutover.",
             ),
             Self::Untrusted { .. } => (61547, "Set `log_bin_trust_function_creators` in the target."),
             Self::Hidden { .. } => (61548, "Grant the privileges in the source."),
             Self::SchedulerOff { .. } => (61549, "Start the scheduler in the target, also in its configuration file."),
             Self::SchedulerOn { .. } => {
-                (61550, "Disable the events in the source. If they should run, add `--accept objects`.")
+                (61550, "Disable the events in the source. If they should run, accept this finding.")
             }
             Self::RunsTwice { .. } => (
                 61551,
@@ -145,7 +145,7 @@ impl Coded for ChecklistProblem {
             ),
             Self::OtherDefinition { .. } => (
                 61552,
-                "Drop them in the target, and the cutover creates the source's. To keep them, add `--accept objects`; a disabled event then stays disabled.",
+                "Drop them in the target, and the cutover creates the source's. To keep them, accept this finding; a disabled event then stays disabled.",
             ),
             Self::NotCreated { .. } => (61553, "Remove the cause, and repeat the command."),
             Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
@@ -154,7 +154,7 @@ impl Coded for ChecklistProblem {
                 "Review the accounts script and run it in the target. It limits all privileges to the migrated databases.",
             ),
             Self::ColumnPrivileges { .. } => {
-                (61566, "Grant them on the whole tables. If your TiDB enforces them, add `--accept accounts`.")
+                (61566, "Grant them on the whole tables. If your TiDB enforces them, accept this finding.")
             }
             Self::Locked { .. } => (61556, "Unlock them in the target."),
             Self::NeedsPassword { .. } => (
@@ -172,14 +172,14 @@ impl Coded for ChecklistProblem {
             Self::UnknownApplication { .. } => (61565, "Name the application's accounts with `--accounts`."),
             Self::Setting { .. } => (
                 61561,
-                "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, add `--accept settings`.",
+                "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, leave the server as it is, and record them for `dmctl check-statements TASK --log FILE`.",
             ),
             Self::SettingBeyondReach { .. } => (
                 61562,
-                "Change the target's configuration or the application's connection settings. If the application does not depend on the server's setting, add `--accept settings`.",
+                "Change the target's configuration or the application's connection settings. If the application does not depend on the server's setting, accept this finding.",
             ),
             Self::MayNotAnalyze { .. } => (61563, "Grant the privileges in the target."),
-            Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or add `--accept statistics`."),
+            Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or accept this finding."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

@@ -66,8 +66,10 @@ pub async fn review_proxies(
     findings.extend(groups.into_iter().map(|(obstacle, sessions)| {
         let name =
             |it: &ClientSession| format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection);
+        // Connections come and go, so the operator accepts the obstacle for these accounts.
+        let values: Vec<String> = sessions.iter().map(|it| format!("{} {obstacle}", it.user)).collect();
         let sessions = short_list(sessions.into_iter().map(name));
-        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions })
+        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions }).about(values)
     }));
     let names = short_list(proxies.iter().map(|(name, _)| name));
     let mut summary = format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());

@@ -56,6 +56,8 @@ enum Translation {
 pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Schema> {
     let mut comparison = Comparison::new(migration).await?;
     let (mut repairs, mut others, mut unparsed) = (Vec::new(), Vec::new(), Vec::new());
+    // The differences without a repair, of which `others` names only the first for each table.
+    let mut unabridged = Vec::new();
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
     for table in inventory.tables.values() {
         let Some(sql) = &table.create_sql else {
@@ -75,6 +77,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let sql = schema::repair(&table.name, &found);
         let (fixed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
         repairs.extend(sql.map(|sql| Section { title: describe(&fixed), statements: vec![sql], refusal: None }));
+        unabridged.extend(left.iter().map(|it| format!("{} {}", table.name, it.text)));
         others.extend((!left.is_empty()).then(|| describe(&left)));
         tokio::task::yield_now().await;
     }
@@ -90,16 +93,26 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let separate = |it: &Section| {
         ChecklistProblem::Schema { differences: it.title.clone() }
             .blocks_until(&migration.target_address(), [format!("{};", it.statements.concat())])
+            .about(&it.statements)
     };
     findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
         let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
-        findings = vec![ChecklistProblem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
+        findings = vec![
+            ChecklistProblem::Schema { differences }
+                .blocks([script_command(migration, &["schema"])])
+                .about(repairs.iter().flat_map(|it| &it.statements)),
+        ];
     }
     if !others.is_empty() {
-        findings.push(ChecklistProblem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }.blocks([]));
+        findings.push(
+            ChecklistProblem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }
+                .blocks([])
+                .about(others.iter().chain(&unabridged)),
+        );
     }
     repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
+    let n_compared = inventory.tables.len() - unparsed.len();
     if !unparsed.is_empty() {
         findings.push(ChecklistProblem::UnparsedTables { tables: short_list(unparsed) }.finding(Severity::NotChecked));
     }
@@ -110,7 +123,11 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         ChecklistProblem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
     }));
     let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
-    Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
+    let mut item = Item::new(Topic::Schema, summary, findings);
+    if n_compared > 0 {
+        item = item.with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
+    }
+    Ok(Schema { item, repairs, collations: comparison.collations })
 }
 
 /// The target tables that have a route's `shard-column`, by its name.

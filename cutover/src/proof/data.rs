@@ -7,7 +7,7 @@ use std::{
 
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_fence::ChunkRow;
-use dm_model::{TableName, shell_word};
+use dm_model::{TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_runtime::clock;
 use dm_store::fence::{chunk, kept_rows};
@@ -86,7 +86,8 @@ pub async fn check(
     }
     findings.extend(results::findings(migration, &compared, &proof.validators));
     let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
-    let unwatched = unwatched(inventory, &statuses);
+    let oldest_scan = statuses.iter().filter_map(|it| it.oldest_comparison).min();
+    let unwatched = oldest_scan.and_then(|oldest| unwatched(inventory, &statuses, oldest));
     let is_watched = unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
     findings.extend(unwatched.map(|it| it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))));
     findings.extend(Box::pin(warnings(migration, inventory)).await?);
@@ -102,7 +103,11 @@ pub async fn check(
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
     }
-    Ok(Data { item: Item::new(Topic::Data, summary + ".", findings), tables })
+    let mut item = Item::new(Topic::Data, summary + ".", findings);
+    if let Some(oldest) = oldest_scan {
+        item = item.with_evidence(format!("compared {} ago", human::seconds(age_seconds(oldest))));
+    }
+    Ok(Data { item, tables })
 }
 
 /// What replication and validation have yet to do, after waiting as `effort` allows.
@@ -146,9 +151,8 @@ async fn unfinished(
     Ok(problems.iter().map(finding).collect())
 }
 
-/// Why another writer to the target would have gone unnoticed, if there are results that it would have outdated.
-fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<ProofProblem> {
-    let oldest = statuses.iter().filter_map(|it| it.oldest_comparison).min()?;
+/// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.
+fn unwatched(inventory: &Inventory, statuses: &[&Status], oldest: UnixMillis) -> Option<ProofProblem> {
     let of_validator = statuses.iter().find_map(|status| match status.target_watch {
         TargetWatch::NoBinlog => Some("it writes no binlog, or filters it by database".to_owned()),
         TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
@@ -159,8 +163,11 @@ fn unwatched(inventory: &Inventory, statuses: &[&Status]) -> Option<ProofProblem
         let exempt = inventory.tables.values().filter(|it| it.create_sql.as_ref().is_some_and(is_exempt));
         Some(format!("tables are not transactional ({})", list(exempt.map(|it| &it.name))?))
     })?;
-    let age = SignedDuration::from_secs(clock::wall().0.saturating_sub(oldest.0).max(0) / 1000);
-    Some(ProofProblem::Unwatched { reason, age })
+    Some(ProofProblem::Unwatched { reason, age: SignedDuration::from_secs(age_seconds(oldest)) })
+}
+
+fn age_seconds(time: UnixMillis) -> i64 {
+    clock::wall().0.saturating_sub(time.0).max(0) / 1000
 }
 
 /// The data that only one side has, although the tables count as equal.

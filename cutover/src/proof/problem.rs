@@ -28,7 +28,7 @@ pub(crate) enum ProofProblem {
     Emptied { tables: String },
     #[error("somebody other than DM keeps writing to tables in the target: {tables}")]
     OtherWriter { tables: String },
-    #[error("other writers to the target were not checked, because {reason}; the oldest table scan began {age:#} ago")]
+    #[error("DM cannot see other writers to the target, because {reason}; the oldest table scan began {age:#} ago")]
     Unwatched { reason: String, age: SignedDuration },
     #[error("the full copy has replaced or ignored rows with duplicate keys: {tables}")]
     Duplicates { tables: String },
@@ -59,10 +59,10 @@ impl Coded for ProofProblem {
             ),
             Self::Different { is_cut_over: false, .. } => (
                 60544,
-                "Unless the application already writes to the target, repair the rows; `dmctl validation show-error` lists them. If a table differs on purpose, add `--skip schema.table --accept data`.",
+                "Unless the application already writes to the target, repair the rows; `dmctl validation show-error` lists them. If a table differs on purpose, add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
             Self::Incomplete { .. } => {
-                (60545, "Remove the reasons, or compare these tables yourself and add `--accept data`.")
+                (60545, "Remove the reasons, or compare these tables yourself and accept this finding.")
             }
             Self::NoTables => (60546, "Check the `block-allow-list`, and the SELECT privilege of the source's user."),
             Self::NotValidated { .. } => {
@@ -71,7 +71,7 @@ impl Coded for ProofProblem {
             Self::Emptied { .. } => (60971, "Add `--recompare`."),
             Self::OtherWriter { .. } => (
                 61520,
-                "Stop that client; the target's binlog shows its writes. If they are intended, add `--skip schema.table --accept data`.",
+                "Stop that client; the target's binlog shows its writes. If they are intended, add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
             Self::Unwatched { .. } => (
                 61521,

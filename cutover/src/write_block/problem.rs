@@ -143,13 +143,12 @@ impl Coded for BlockProblem {
                 61506,
                 "Disable these events, or add `--stop-others`, and DM disables them. They do not move to the target.",
             ),
-            Self::OpaqueEvents { .. } => (
-                61507,
-                "Disable these events, or check that they write to no migrated table and add `--accept writers`.",
-            ),
+            Self::OpaqueEvents { .. } => {
+                (61507, "Disable these events, or check that they write to no migrated table and accept this finding.")
+            }
             Self::Hidden { .. } => (
                 61508,
-                "Grant the privileges, or make sure yourself that nothing else writes, and add `--block external --accept writers`.",
+                "Grant the privileges, or make sure yourself that nothing else writes, add `--block external`, and accept this finding.",
             ),
             Self::Logged { .. } => (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off."),
             Self::Omitted { .. } => (61510, "Add them to `--accounts`, or make sure that no client uses them."),

@@ -44,7 +44,8 @@ pub use crate::apply::{
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
 /// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
 /// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock, and the lock's rules for partitions.
-pub const COMMAND_VERSION: u32 = 7;
+/// 8: the ids of findings.
+pub const COMMAND_VERSION: u32 = 8;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,7 +192,9 @@ impl Command {
         let grants_proxy = |change: &Change| matches!(change, Change::GrantProxy { .. });
         let has_proxy_role = matches!(self, Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy))
             || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
-        if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
+        if matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids()) {
+            8
+        } else if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
             7
         } else if has_proxy_role {
             6

@@ -88,11 +88,11 @@ impl Migration {
 
     /// Cuts over, and accepts the differences between the servers that the checklist still reports.
     pub(crate) async fn cut_over(&self) -> Result<()> {
-        let mut command = vec!["cutover", self.name, "--block=accounts", "--accept=schema,settings,statements"];
+        let mut command = vec!["cutover", self.name, "--block=accounts", "--accept-items=schema,settings,statements"];
         command.extend((self.target.version() == Version::TIDB).then_some("--no-reverse"));
         let answer = self.cluster.dmctl().ok(&command).await.context("cut over")?;
         for item in items(&answer["cutover"]["checklist"]["items"]).filter(|it| it["state"] == "accepted") {
-            for finding in items(&item["findings"]).filter(|it| it["severity"] == "blocks") {
+            for finding in items(&item["findings"]).filter(|it| it["severity"] == "accepted") {
                 println!("accepted in {}: {}", text(&item["title"]), text(&finding["msg"]));
             }
         }

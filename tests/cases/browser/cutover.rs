@@ -55,7 +55,7 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
     let script = page.evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())").await?;
     ensure!(script.as_str().is_some_and(|it| it.contains("CREATE USER")), "{script}");
     it.target.execute_as_root(&APPLICATION).await?;
-    page.click("[name=accept][value=schema]").await?;
+    page.click("[data-item=schema] [name=accept]").await?;
     check(page).await?;
     page.text("[data-item=schema][data-state=accepted]").await.map(drop)
 }
@@ -63,7 +63,7 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
 /// The pause command of a dmctl does not end.
 async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
     let (page, dmctl) = (&it.page, it.cluster.dmctl());
-    let flags = "cutover billing --accept schema --max-downtime 2m --command-timeout 2m --resume-command true";
+    let flags = "cutover billing --max-downtime 2m --command-timeout 2m --resume-command true";
     let words: Vec<&str> = flags.split(' ').chain(["--pause-command", "sleep 120"]).collect();
     let abort = async {
         assert_eq!(page.text("[data-outstanding=pause] [data-code]").await?, "sleep 120");
@@ -86,7 +86,7 @@ async fn cut_over(it: &Fixture) -> Result<()> {
     page.audit("cutover-rehearsed").await?;
 
     page.follow("[data-action=cutover]").await?;
-    assert_eq!(page.text("[data-command]").await?, "dmctl cutover billing --accept schema");
+    assert_eq!(page.text("[data-command]").await?, "dmctl cutover billing");
     confirm(page, "cutover").await?;
     page.text("[data-cutover='Cut over']").await?;
     ensure!(is_blocked(&it.sources[0]).await? && !is_blocked(&it.target).await?);

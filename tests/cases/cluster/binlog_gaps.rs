@@ -46,8 +46,9 @@ async fn check(bench: &Bench, more: &str) -> Result<Value> {
 }
 
 async fn cutover(bench: &Bench, timeout: &str) -> Result<Value> {
-    let line =
-        format!("cutover app --block external --no-reverse --accept settings --quiet-time 200ms --timeout {timeout}");
+    let line = format!(
+        "cutover app --block external --no-reverse --accept-items=settings --quiet-time 200ms --timeout {timeout}"
+    );
     bench.dmctl().json(&line.split(' ').collect::<Vec<_>>()).await
 }
 

@@ -39,7 +39,10 @@ async fn start_task(bench: &Bench, db: &str, on_duplicate: &str) -> Result<Value
 
 async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
     // The workaround for a collision changes a key of the target.
-    bench.dmctl().json(&["cutover", task, "--block=external", "--quiet-time=200ms", "--accept=schema,settings"]).await
+    bench
+        .dmctl()
+        .json(&["cutover", task, "--block=external", "--quiet-time=200ms", "--accept-items=schema,settings"])
+        .await
 }
 
 async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {

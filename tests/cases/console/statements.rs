@@ -58,8 +58,16 @@ async fn with_findings(it: &Fixture) -> Result<()> {
     it.client.click(&it.client.get(&tab("statements")).await?, "check-statements").await?.expect(&["data-done"])?;
     let page = it.client.until(&tab("statements"), "data-statements=\"Findings\"").await?;
     page.expect(&["data-effect=\"refused\"", "data-effect=\"different answer\"", "hush-1", "hush-2"])?;
-    assert_eq!(item(it, &["--dry-run", "--accept", "statements"]).await?["state"], "accepted");
-    assert_eq!(item(it, &[]).await?["state"], "blocks");
+    let accepted = item(it, &["--dry-run", "--accept-items=statements"]).await?;
+    assert_eq!(accepted["state"], "accepted");
+    // The ids do not depend on the number of calls.
+    fs::write(it.cluster.folder().join("all.txt"), [LOG, LOG, MALFORMED].concat())?;
+    check(it, &["--log", "all.txt"], 1).await?;
+    let again = item(it, &["--dry-run"]).await?;
+    ensure!(again["state"] == "accepted" && again["findings"] != accepted["findings"], "{again}");
+    let ids = accepted["findings"].as_array().into_iter().flatten().filter_map(|finding| finding["id"].as_str());
+    let ids = Vec::from_iter(ids.filter(|id| !id.is_empty())).join(",");
+    assert_eq!(item(it, &["--revoke", &ids]).await?["state"], "blocks");
 
     // A target that is behind cannot be compared, which must not clear the finding.
     it.cluster.dmctl().ok(&["pause-task", TASK]).await?;

@@ -52,7 +52,7 @@ async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
     ensure!(script.matches("-- SKIPPED").count() == 3 && !script.contains('\x1b'), "{script}");
     obey_dry_run(env).await?;
     env.cutover("lib --dry-run", &[61543]).await?;
-    env.cutover("lib --accept objects --watch 0s", &[]).await?;
+    env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await?;
     ensure!(env.target.number("SELECT COUNT(*) FROM moved.audit").await? == 2);
     Ok(())
@@ -66,6 +66,6 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     env.mysql.execute_as_root(&ACCOUNTS).await?;
     obey_dry_run(env).await?;
     env.cutover("lib --dry-run", &[61543]).await?;
-    env.cutover("lib --accept objects --watch 0s", &[]).await?;
+    env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::fixture::{Environment, SOON, UTF8, checklist, items, results};
 
 /// For an application that is not running, between servers of different kinds.
-const STOPPED: &str = "--block external --no-reverse --accept schema,accounts,settings --watch 1ms";
+const STOPPED: &str = "--block external --no-reverse --accept-items=schema,accounts,settings --watch 1ms";
 
 /// The type in the source, the type in the target, a value, and a value that is nearly the same.
 const VALUES: [(&str, &str, &str, &str); 19] = [
@@ -61,7 +61,7 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
     env.migrate("types", &["maria", "mysql"], "", "").await?;
     ensure!(results(&recompare(env, "types", &[]).await?) == ["Equal"; VALUES.len()]);
     env.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let report = recompare(env, "types --accept data", &[60544]).await?;
+    let report = recompare(env, "types --accept-items=data", &[60544]).await?;
     ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
 
     // cp1251 has no character for this byte
@@ -117,7 +117,8 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     let report = recompare(env, "shop", &[60544]).await?;
     ensure!(results(&report) == ["Different", "Equal", "Different", "Different"], "{report}");
     ensure!(report["tables"][2]["msg"].to_string().contains("validation show-error"), "{report}");
-    let report = recompare(env, "shop --skip shop.* --accept data", &[60545]).await?;
+    let report = recompare(env, "shop --skip shop.* --accept-items=data", &[]).await?;
+    ensure!(data_codes(&report, "accepted") == [60545], "{report}");
     ensure!(checklist(&report)["items"][0]["state"] == "accepted", "{report}");
     env.stop("shop").await
 }
@@ -240,7 +241,7 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
     ensure!(env.shown("query-status apps").await?.contains("Did you mean `app`?"));
     ensure!(env.shown("list-member").await?.matches("alive").count() == env.cluster.master_names().len());
 
-    env.cutover(&format!("app {STOPPED} --accept objects"), &[]).await?;
+    env.cutover(&format!("app {STOPPED} --accept-items=objects"), &[]).await?;
     env.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
     ensure!(env.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
@@ -298,7 +299,8 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         env.cluster.dmctl().ok(&[command, "by_row"]).await?;
     }
     let report = recompare(env, "by_row", &[]).await?;
-    ensure!(data_codes(&report, "not checked") == [61521] && report.to_string().contains("scan began"), "{report}");
+    ensure!(data_codes(&report, "warning").contains(&61521) && report.to_string().contains("scan began"), "{report}");
+    ensure!(report["msg"].to_string().contains("Checked in part: Data (compared "), "{report}");
     env.target.execute(&["DELETE FROM by_row.t"]).await?;
     ensure!(data_codes(&dry_run("by_row").await?, "blocks") == [60971]);
     Ok(())

@@ -9,7 +9,7 @@ use crate::fixture::{Environment, SOON, application_writes, migrate_application,
 
 const ENABLED_EVENTS: &str = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
 /// The library has no account of an application, and the defaults of MySQL and MariaDB differ.
-const ACROSS_FLAVORS: &str = "--block external --accept settings";
+const ACROSS_FLAVORS: &str = "--block external --accept-items=settings";
 
 /// Returns the output of a command that must fail with `text`.
 async fn refuses(env: &Environment, line: &str, text: &str) -> Result<String> {

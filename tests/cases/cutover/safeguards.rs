@@ -62,7 +62,7 @@ async fn neither_an_old_scan_nor_resolve_error_hides_damage() -> Result<()> {
     says(env, "cutover lib", &["`moved`.`audit`", "Not ready"]).await?;
     env.cutover("lib", &[60544]).await?;
     says(env, "validation resolve-error lib --all", &["compared again"]).await?;
-    says(env, "cutover lib --accept data", &["(60544)"]).await?;
+    says(env, "cutover lib --accept-items=data", &["(60544)"]).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
     Ok(())
 }

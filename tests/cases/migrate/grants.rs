@@ -66,7 +66,12 @@ async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
     ensure!(!text.contains("GRANT") && text.contains("from the performance_schema"), "{text}");
     // `performance_schema` also has this test's own statements, such as DDL.
     let mut items = report["cutover"]["checklist"]["items"].as_array().into_iter().flatten();
-    ensure!(items.all(|it| it["name"] == "statements" || !it.to_string().contains("not checked")), "{text}");
+    ensure!(
+        items
+            .all(|it| it["name"] == "statements"
+                || (it["state"] != "partial" && !it.to_string().contains("not checked"))),
+        "{text}"
+    );
     ensure!(log_in(from).await.is_err(), "{text}");
     log_in(to).await?.query_drop(format!("INSERT INTO shop.users VALUES ({id}, 'Edsger')")).await?;
     ensure!(to.number(&format!("SELECT COUNT(*) FROM shop.log WHERE n = {id}")).await? == 1);

@@ -72,7 +72,8 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
     replica.execute(&["STOP REPLICA"]).await?;
     shop.replicates().await?;
     shows(&shop, &["validation", "status", "shop"], "its replication is stopped").await?;
-    let cutover = shop.dmctl().run(&["cutover", "shop", "--no-reverse", "--accept=settings", "--output=table"]).await?;
+    let cutover =
+        shop.dmctl().run(&["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"]).await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
     Ok(())
 }

@@ -78,7 +78,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     shop.dmctl().ok(&["table", "copy", "m", "s_2.log_1"]).await?;
     has("log WHERE shard LIKE '%log_1'", "id", "m-2:s_1.log_1 1,m-2:s_2.log_1 1").await?;
 
-    let words = ["cutover", "m", "--block=external", "--quiet-time=200ms", "--recompare", "--accept=settings"];
+    let words = ["cutover", "m", "--block=external", "--quiet-time=200ms", "--recompare", "--accept-items=settings"];
     let ready = || async {
         let report = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?;
         ensure!(report.code == Some(0), "{}", report.stdout);

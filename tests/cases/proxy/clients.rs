@@ -35,18 +35,18 @@ async fn between_mariadb_servers() -> Result<()> {
 /// The checklist reports the queries with which Connector/J reads its first server's own variables.
 #[tokio::test(flavor = "multi_thread")]
 async fn between_mariadb_and_mysql() -> Result<()> {
-    Box::pin(notice_nothing(MARIADB, MYSQL, 4, "--reverse --accept settings,statements")).await
+    Box::pin(notice_nothing(MARIADB, MYSQL, 4, "--reverse --accept-items=settings,statements")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn between_mysql_and_mariadb() -> Result<()> {
-    Box::pin(notice_nothing(MYSQL, MARIADB, 4, "--reverse --accept settings,statements")).await
+    Box::pin(notice_nothing(MYSQL, MARIADB, 4, "--reverse --accept-items=settings,statements")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
 async fn from_mysql_on_its_own_tidb() -> Result<()> {
-    Box::pin(notice_nothing(MYSQL, Version::TIDB, 1, "--no-reverse --accept settings,statements")).await
+    Box::pin(notice_nothing(MYSQL, Version::TIDB, 1, "--no-reverse --accept-items=settings,statements")).await
 }
 
 async fn notice_nothing(source: Version, target: Version, n_cutovers: usize, flags: &str) -> Result<()> {

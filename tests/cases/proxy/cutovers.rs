@@ -47,10 +47,10 @@ async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<(
     std::fs::write(&file, "")?;
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &["--password-file", "passwords"]).await?;
     let mut early = connect(&proxy).await?;
-    let report = shop.json("cutover shop --dry-run --accept settings").await?;
+    let report = shop.json("cutover shop --dry-run --accept-items=settings").await?;
     ensure!(report["result"] == false && report.to_string().contains("--password-file"), "{report}");
     std::fs::write(&file, format!("app:{PASSWORD}\n"))?;
-    there_and_back(&shop, &[&proxy], "--accept settings").await?;
+    there_and_back(&shop, &[&proxy], "--accept-items=settings").await?;
     ensure!(is_on(&mut early, &shop.target).await?);
     Ok(())
 }

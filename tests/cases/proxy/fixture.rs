@@ -91,7 +91,9 @@ impl Shop {
     pub(crate) async fn cutover(&self, arguments: &str) -> Result<Value> {
         let line = format!("cutover {arguments} --max-hold 10s --max-downtime 60s --timeout 80s");
         let mut dmctl = Command::new(binary("dmctl")?);
-        dmctl.args(line.split_whitespace()).env("DM_MASTER_ADDR", self.cluster.master_addrs().join(","));
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let words = self.cluster.dmctl().with_finding_ids(&words).await?;
+        dmctl.args(words).env("DM_MASTER_ADDR", self.cluster.master_addrs().join(","));
         // Under writes, it can take longer than `Dmctl` allows.
         let output = timeout(4 * SOON, dmctl.current_dir(&self.folder).kill_on_drop(true).output()).await??;
         ensure!(output.status.success(), "{line}: {output:?}\n{}", self.cluster.log_tails());

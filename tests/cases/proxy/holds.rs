@@ -32,12 +32,12 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
         application.writes_to(&shop.source).await?;
         Ok(slow.query_drop("COMMIT").await?)
     };
-    tokio::try_join!(shop.ok("cutover shop --accept proxies --max-downtime 90s"), commit)?;
+    tokio::try_join!(shop.ok("cutover shop --accept-items=proxies --max-downtime 90s"), commit)?;
     ensure!(is_on(&mut slow, &shop.target).await?);
     application.finish(&[&shop.target, &shop.source]).await?;
 
     slow.query_drop("CREATE TEMPORARY TABLE cart (id INT)").await?;
-    let report = shop.json("cutover shop-back --accept proxies --max-hold 100ms --max-downtime 1s").await?;
+    let report = shop.json("cutover shop-back --accept-items=proxies --max-hold 100ms --max-downtime 1s").await?;
     ensure!(report["cutover"]["cause"] == "timed-out", "{report}");
     slow.query_drop("SELECT * FROM cart").await?;
     let report = shop.ok("cutover shop-back --close-sessions --max-downtime 90s").await?;

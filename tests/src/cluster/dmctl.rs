@@ -15,6 +15,11 @@ use crate::process::binary;
 
 /// Longest wait for one command: start-task waits ten seconds for workers.
 const LIMIT: Duration = Duration::from_secs(90);
+/// Not a flag of dmctl; see [`Dmctl::with_finding_ids`].
+const ACCEPT_ITEMS: &str = "--accept-items=";
+/// The flags of a cutover that a dry run for its findings omits. Each has a value.
+const NOT_FOR_DRY_RUN: [&str; 5] =
+    ["--output", "--pause-command", "--switch-command", "--resume-command", "--command-timeout"];
 
 #[derive(Debug, Clone)]
 pub struct Dmctl {
@@ -60,14 +65,38 @@ impl Dmctl {
         Self { masters: vec![master.into()], ..self.clone() }
     }
 
-    /// Runs a command.
+    /// Runs a command, after [`Dmctl::with_finding_ids`].
     ///
     /// # Errors
     /// The binary is missing, or it does not end in time.
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
+        let args = Box::pin(self.with_finding_ids(args)).await?;
+        self.run_unchanged(&args).await
+    }
+
+    /// Replaces `--accept-items=settings,schema` in the arguments of a cutover by `--accept` with the ids that a dry run
+    /// shows for these items, as an operator would. Ids depend on the servers, so a test cannot know them beforehand.
+    ///
+    /// # Errors
+    /// As [`Dmctl::run`].
+    pub async fn with_finding_ids(&self, args: &[&str]) -> Result<Vec<String>> {
+        let lists = args.iter().filter_map(|word| word.strip_prefix(ACCEPT_ITEMS));
+        let names: Vec<String> = lists.flat_map(|list| list.split(',')).map(str::to_owned).collect();
+        let mut args: Vec<String> =
+            args.iter().filter(|word| !word.starts_with(ACCEPT_ITEMS)).map(ToString::to_string).collect();
+        if !names.is_empty() {
+            let dry_run = self.run_unchanged(&dry_run_of(&args, &names)).await?;
+            // If the dry run is refused, the command itself shows why.
+            args.extend(accept_flag(&dry_run.answer().unwrap_or_default(), &names));
+        }
+        Ok(args)
+    }
+
+    async fn run_unchanged(&self, args: &[String]) -> Result<Output> {
         let addr = format!("--master-addr={}", self.masters.join(","));
         let flags = self.flags.iter().map(String::as_str);
-        let words: Vec<&str> = std::iter::once(addr.as_str()).chain(flags).chain(args.iter().copied()).collect();
+        let words: Vec<&str> =
+            std::iter::once(addr.as_str()).chain(flags).chain(args.iter().map(String::as_str)).collect();
         run_program(&self.program, &words, "", &self.folder).await
     }
 
@@ -118,6 +147,31 @@ impl Dmctl {
         let answer = self.ok(&["validation", "status", task]).await?;
         json::read("pb.GetValidationStatusResponse", &answer).map_err(Error::msg)
     }
+}
+
+/// The dry run that shows the findings of the items `names` for a cutover or rehearsal with `args`.
+fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
+    let (mut words, mut rest) = (Vec::new(), args.iter());
+    while let Some(word) = rest.next() {
+        let flag = word.split('=').next().unwrap_or_default();
+        // Only the findings of Data need a comparison.
+        let is_needless = flag == "--recompare" && !names.iter().any(|name| name == "data");
+        if NOT_FOR_DRY_RUN.contains(&word.as_str()) {
+            rest.next();
+        } else if !is_needless && !NOT_FOR_DRY_RUN.contains(&flag) && !["rehearse", "--dry-run"].contains(&flag) {
+            words.push(word.clone());
+        }
+    }
+    words.push("--dry-run".to_owned());
+    words
+}
+
+fn accept_flag(dry_run: &Value, names: &[String]) -> Option<String> {
+    let items = dry_run["checklist"]["items"].as_array()?.iter();
+    let items = items.filter(|item| names.iter().any(|name| item["name"] == name.as_str()));
+    let findings = items.filter_map(|item| item["findings"].as_array()).flatten();
+    let ids: Vec<&str> = findings.filter_map(|finding| finding["id"].as_str()).filter(|id| !id.is_empty()).collect();
+    (!ids.is_empty()).then(|| format!("--accept={}", ids.join(",")))
 }
 
 /// An answer with findings of the precheck is JSON but for its last string, which stands there raw, as in DM.

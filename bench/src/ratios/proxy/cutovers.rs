@@ -38,8 +38,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let n_rounds = options.n_rounds.unwrap_or(if options.quick { 2 } else { 20 });
         let (n_cutovers, flags, current): (_, &[&str], _) = match pair {
             Pair::Mysql | Pair::Mariadb => (n_rounds, &["--reverse"], &servers[..]),
-            Pair::MariadbMysql => (n_rounds, &["--reverse", "--accept", "settings"], &servers[..]),
-            Pair::MysqlTidb => (1, &["--no-reverse", "--accept", "settings"], &servers[1..]),
+            Pair::MariadbMysql => (n_rounds, &["--reverse", "--accept-items=settings"], &servers[..]),
+            Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=settings"], &servers[1..]),
         };
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());
         writeln!(out, "{what}: {N_CLIENTS} connections, {rate} transactions/s")?;

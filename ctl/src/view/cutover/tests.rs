@@ -121,3 +121,17 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         The application belongs on the target."#]],
     );
 }
+
+#[test]
+fn one_command_accepts_the_listed_findings_of_an_item() {
+    let finding = |id: &str| CutoverFinding { severity: "blocks".into(), id: id.into(), ..Default::default() };
+    let item = CutoverItem {
+        findings: vec![finding(""), finding("7-a"), finding("7-b")],
+        accept_command: "dmctl cutover --dry-run shop --accept 7-a,7-b".into(),
+        ..item("Schema", "blocks", "")
+    };
+    check(
+        |page| page.item(&item).lines().skip(4).map(str::trim).collect::<Vec<_>>().join(" "),
+        &expect!["To accept these 2 findings: dmctl --master-addr dm1:8261 cutover --dry-run shop --accept 7-a,7-b"],
+    );
+}

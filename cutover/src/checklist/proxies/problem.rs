@@ -52,7 +52,7 @@ impl Obstacle {
         match self {
             Self::StaysBehind(_) => (
                 61922,
-                "Add these tables to the task, or connect these clients directly to the source. If they no longer need the tables, add `--accept proxies`.",
+                "Add these tables to the task, or connect these clients directly to the source. If they no longer need the tables, accept this finding.",
             ),
             Self::Login(_) => (
                 61923,
@@ -60,7 +60,7 @@ impl Obstacle {
             ),
             Self::Pinned(_) => (
                 61924,
-                "End these sessions, or add `--close-sessions`. If that state is brief, add `--accept proxies`, and the hold waits for its end.",
+                "End these sessions, or add `--close-sessions`. If that state is brief, accept this finding, and the hold waits for its end.",
             ),
             Self::IdleTransaction => (
                 61925,

@@ -73,7 +73,8 @@ impl Events {
         this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
         if !opaque.is_empty() {
             let problem = BlockProblem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
-            this.findings.push(problem.to_finding(Severity::Blocks));
+            let events = opaque.iter().map(|it| format!("{} {}", id(), it.name));
+            this.findings.push(problem.to_finding(Severity::Blocks).about(events));
         }
         Ok(this)
     }

@@ -36,7 +36,7 @@ pub(super) const HOLD: Duration = Duration::from_secs(3);
 pub(super) const MAX_TRIES: usize = 3;
 
 /// The other task's schemas are on the same servers, and nobody has created the bank's account in the target.
-const COMMAND: [&str; 5] = ["cutover", TASK, "--block=server", "--stop-others", "--accept=accounts"];
+const COMMAND: [&str; 5] = ["cutover", TASK, "--block=server", "--stop-others", "--accept-items=accounts"];
 
 pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Finding {
     // The comparison after a cutover includes the other task's shards, which must have caught up. Checker 10 reports it

@@ -132,7 +132,7 @@ async fn cut_over(
     let held = match moment {
         Moment::Holding => {
             // The transaction must not fail the checklist, nor the hold before a partition is in place.
-            args.extend(["--accept=proxies", "--max-hold=3s"]);
+            args.extend(["--accept-items=proxies", "--max-hold=3s"]);
             proxies::login(env, PROXIES[1])?
         }
         Moment::BeforeCommit => sides[1 - from].clone(),

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use dm_cutover_machine::{Cause, Cutover, Event, EventRefusal, Options, Step};
+use dm_cutover_machine::{
+    Cause, Cutover, Event, EventRefusal, Options, Step,
+    checklist::{Finding, Item},
+};
 use dm_model::{Revision, TaskName};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +34,16 @@ pub struct AdvanceCutover {
     pub task: TaskName,
     pub id: Revision,
     pub event: Event,
+}
+
+impl AdvanceCutover {
+    /// Whether the event has the id of a finding or the evidence of an item, which older masters cannot read.
+    pub(crate) fn has_finding_ids(&self) -> bool {
+        let has_id = |finding: &Finding| finding.id.is_some();
+        let is_new = |item: &Item| item.evidence.is_some() || item.findings.iter().any(has_id);
+        matches!(&self.event, Event::Checked { checklist, .. } if checklist.items.iter().any(is_new))
+            || matches!(&self.event, Event::Found(findings) if findings.iter().any(has_id))
+    }
 }
 
 /// Deletes the task's cutover, unless it has changed since `revision`. Nothing is undone.

@@ -115,3 +115,25 @@ fn a_form_chooses_what_the_proxies_do() {
     assert_eq!(start.request(), Request::StartCutover(request));
     assert!(!start.with("max-hold", "3").is_complete());
 }
+
+#[test]
+fn each_finding_that_can_be_accepted_has_its_own_checkbox() {
+    let finding = |severity: &str, id: &str| pb::CutoverFinding {
+        severity: severity.into(),
+        id: id.into(),
+        ..Default::default()
+    };
+    let findings =
+        vec![finding("blocks", ""), finding("blocks", "1-a"), finding("blocks", "1-b"), finding("accepted", "1-c")];
+    let items = vec![pb::CutoverItem { state: "blocks".into(), findings, ..Default::default() }];
+    let checklist = Some(pb::CutoverChecklist { items, ..Default::default() });
+    let response = pb::CheckCutoverResponse { checklist, ..Default::default() };
+    let dry_run = DryRun { action: action("do=cutover+--dry-run&task=t&accept=1-c"), time_ms: 9_000, response };
+    let html = tab(&frame(""), cutover(CutoverStage::Undone, &[]), Some(dry_run));
+    let values = |name: &str| -> Vec<String> {
+        let start = format!("name=\"{name}\" value=\"");
+        html.split(&start).skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned).collect()
+    };
+    assert_eq!(values("accept"), ["1-a", "1-b", "1-a,1-b"]);
+    assert_eq!(values("revoke"), ["1-c"]);
+}

@@ -173,7 +173,10 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
 }
 
 fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
-    html! { div.found.(checklist::finding_tone(finding)) { (checklist::finding(frame, finding)) } }
+    html! { div.found.(checklist::finding_tone(finding)) {
+        (checklist::finding(frame, finding))
+        @if !finding.accept_command.is_empty() { p.muted { "To accept it for the next attempt:" } (ui::command(&finding.accept_command)) }
+    } }
 }
 
 /// Consecutive steps of the outage form one group.
