@@ -83,6 +83,8 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let (statements, own_variables) =
         dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
     let is_set_by_sessions = |name: &str| own_variables.contains(name);
+    // The statements take seconds, and the review's fingerprint notices only the DDL that follows it.
+    let inventory = Box::pin(Inventory::read(migration)).await?;
     let review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
     let key = status.context.secret_key.as_ref();
     let mut way_back = Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?;

@@ -192,7 +192,9 @@ impl Command {
         let grants_proxy = |change: &Change| matches!(change, Change::GrantProxy { .. });
         let has_proxy_role = matches!(self, Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy))
             || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
-        if matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids()) {
+        let has_finding_ids = matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids())
+            || matches!(self, Self::BeginCutover(it) if !it.options.accepted.is_empty());
+        if has_finding_ids {
             8
         } else if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
             7
