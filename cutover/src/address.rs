@@ -1,4 +1,4 @@
-//! Says on which server a fix must run. "Source" and "target" are not enough, because they swap on the way back.
+//! Says on which server a fix must run. "Source" and "target" are not enough, because they swap in a rollback.
 
 use std::fmt;
 

@@ -4,7 +4,7 @@
 //! - [`checklist`] finds out whether the application can run on the target.
 //! - [`write_block`] stops the application's writes to the sources.
 //! - [`proof`] establishes that the target has the sources' rows.
-//! - [`reverse`] plans the way back.
+//! - [`reverse`] plans reverse replication.
 //!
 //! These four do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and
 //! the [`Failure`] that ends a step.
@@ -13,14 +13,20 @@ mod address;
 pub mod checklist;
 mod failure;
 mod inventory;
+mod lookout;
 mod migration;
 pub mod proof;
 pub mod reverse;
+mod side;
+mod wait;
 pub mod write_block;
 
 pub use self::{
     address::Address,
     failure::{Failure, Result},
     inventory::{Inventory, InventoryTable, Sequence, TargetTable},
+    lookout::name_blockers,
     migration::{Migration, Source},
+    side::Side,
+    wait::Blockers,
 };

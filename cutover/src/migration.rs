@@ -12,7 +12,7 @@ use dm_rules::{
 };
 use tokio::sync::watch;
 
-use crate::Address;
+use crate::{Address, Blockers, Side, wait::Wait};
 
 /// The reverse task creates this database in the source, which is no write by the application.
 const REVERSE_META_SCHEMA: &str = "dm_meta";
@@ -24,7 +24,7 @@ pub struct Migration {
     pub sources: Vec<Source>,
     pub target: DbConfig,
     pub options: Options,
-    progress: watch::Sender<String>,
+    pub(crate) wait: Wait,
 }
 
 /// One subtask of a [`Migration`].
@@ -48,14 +48,23 @@ impl Migration {
             return Ok(None);
         };
         let sources = subtasks.into_iter().map(Source::new).collect::<Result<_, _>>()?;
-        Ok(Some(Self { task, sources, target, options, progress }))
+        Ok(Some(Self { task, sources, target, options, wait: Wait::new(progress) }))
     }
 
-    /// Reports what the step waits for, as a noun phrase: "the open transaction of connection 7 in source s1". The
+    /// Reports what the step waits for, as a noun phrase: "the open transaction of connection 7 in db1:3306/shop". The
     /// status shows it, and so does the message of a cutover that runs out of time. A step says it before each wait.
     pub fn say(&self, waiting_for: impl Into<String>) {
-        let text = waiting_for.into();
-        self.progress.send_if_modified(|shown| std::mem::replace(shown, text.clone()) != text);
+        self.wait.begin(waiting_for.into(), None);
+    }
+
+    /// As [`say`](Self::say), for a wait that open transactions can hold up. The status names them.
+    pub fn say_held_up(&self, waiting_for: impl Into<String>, blockers: Blockers) {
+        self.wait.begin(waiting_for.into(), Some(blockers));
+    }
+
+    /// The target's name in messages.
+    pub fn target_side(&self) -> Side {
+        Side::of_target(self.target.address(), self.sources.iter().map(|source| (&source.config, &source.rules)))
     }
 
     /// Whether `--skip` names this target table. An invalid pattern names none.
@@ -85,6 +94,11 @@ impl Source {
 
     pub fn id(&self) -> &SourceId {
         &self.config.id.source
+    }
+
+    /// Its name in messages.
+    pub fn side(&self) -> Side {
+        Side::of_source(&self.config)
     }
 
     pub fn address(&self) -> Address {

@@ -17,7 +17,6 @@ mod spot_check;
 mod urgency;
 mod validator;
 
-use dm_model::{SourceId, SubtaskId};
 use dm_proto::pb;
 
 pub use self::{
@@ -26,7 +25,7 @@ pub use self::{
     lag::wait_until_applied,
     urgency::{keep_urgent, request_round},
 };
-use crate::{Failure, Result};
+use crate::{Failure, Result, Source};
 
 /// What the proof needs from the cluster.
 pub trait TaskStatus: Sync {
@@ -34,10 +33,10 @@ pub trait TaskStatus: Sync {
     fn status(&self) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
 
     /// Has a worker complete the unfinished round of an idle subtask, or else a new one.
-    fn compare_idle(&self, id: &SubtaskId) -> impl Future<Output = Result<()>> + Send;
+    fn compare_idle(&self, source: &Source) -> impl Future<Output = Result<()>> + Send;
 }
 
 /// The failure of [`TaskStatus::compare_idle`] if the worker reports `reason`.
-pub fn not_compared(source: &SourceId, reason: String) -> Failure {
-    problem::ProofProblem::NotValidated { id: source.clone(), missing: reason }.into()
+pub fn not_compared(source: &Source, reason: String) -> Failure {
+    problem::ProofProblem::NotValidated { side: source.side(), missing: reason }.into()
 }

@@ -52,8 +52,7 @@ pub(crate) async fn review(
     let in_target = read(&mut target, &migration.target_address(), "the target".to_owned(), &mut findings).await?;
     for (source, routes) in migration.sources.iter().zip(&objects.routes) {
         let mut server = source.connect().await?;
-        let Some(mut all) =
-            read(&mut server, &source.address(), format!("source {}", source.id()), &mut findings).await?
+        let Some(mut all) = read(&mut server, &source.address(), source.side().to_string(), &mut findings).await?
         else {
             continue;
         };

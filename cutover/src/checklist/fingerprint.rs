@@ -150,7 +150,7 @@ impl Fingerprint {
                 }
             };
             if !changed.is_empty() {
-                return Err(ChecklistProblem::Changed { id: source.id().clone(), objects: short_list(changed) }.into());
+                return Err(ChecklistProblem::Changed { side: source.side(), objects: short_list(changed) }.into());
             }
         }
         Ok(())

@@ -2,11 +2,11 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    Provider, SourceId, TableName,
+    Provider, TableName,
     error::{Class, Code, Coded, Level, Scope},
 };
 
-use crate::Address;
+use crate::{Address, Side};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChecklistProblem {
@@ -30,8 +30,8 @@ pub(crate) enum ChecklistProblem {
     Restricted { objects: String, provider: Provider },
     #[error("the target refuses functions that are not declared DETERMINISTIC, NO SQL or READS SQL DATA: {objects}")]
     Untrusted { objects: String },
-    #[error("source {id} may have {kinds} that DM's user cannot read")]
-    Hidden { id: SourceId, kinds: String },
+    #[error("{side} may have {kinds} that DM's user cannot read")]
+    Hidden { side: Side, kinds: String },
     #[error("the target's event scheduler is off, so {events} would not run")]
     SchedulerOff { events: String },
     #[error("{events} would start to run in the target, although the source's event scheduler is off")]
@@ -42,8 +42,8 @@ pub(crate) enum ChecklistProblem {
     OtherDefinition { objects: String },
     #[error("cannot create {title}: {reason}")]
     NotCreated { title: String, reason: String },
-    #[error("source {id} has changed since the checklist was made: {objects}")]
-    Changed { id: SourceId, objects: String },
+    #[error("{side} has changed since the checklist was made: {objects}")]
+    Changed { side: Side, objects: String },
     #[error("the target lacks {what}")]
     MissingAccess { what: String },
     #[error("TiDB may ignore privileges on columns: {privileges}")]

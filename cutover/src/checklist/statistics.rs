@@ -19,7 +19,7 @@ use dm_mysql::{
 };
 
 use crate::{
-    Failure, Inventory, Migration, Result,
+    Blockers, Failure, Inventory, Migration, Result,
     checklist::{
         definitions::unless_denied,
         problem::{self, ChecklistProblem},
@@ -60,7 +60,7 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
     // In the binlog it would look like the statement of another writer. TiDB has no binlog.
     let modifier = if target.facts().is_tidb { "" } else { "NO_WRITE_TO_BINLOG " };
     for table in stale_tables(&mut target, inventory).await?.0 {
-        migration.say(format!("the analysis of {table}"));
+        migration.say_held_up(format!("the analysis of {table}"), Blockers::Target);
         let sql = format!("ANALYZE {modifier}TABLE {table}");
         let reason =
             match tokio::time::timeout_at(deadline, target.query::<(String, String, String, String)>(&sql)).await {

@@ -11,7 +11,7 @@ use dm_model::{Flavor, TableName};
 use dm_mysql::{inspector::Inspector, text::literal};
 use futures::future::try_join_all;
 
-use crate::{Inventory, Migration, Result, Sequence};
+use crate::{Blockers, Inventory, Migration, Result, Sequence};
 
 /// Tells the validator, which reads the target's binlog, that the statement is DM's.
 const MARK: &str = "/* dm:cutover */";
@@ -103,7 +103,7 @@ impl Counters {
             let table = &mut self.tables[idx];
             if !table.shards.is_empty() {
                 table.floor = with_margin(table.wanted, table.wanted - table.first);
-                migration.say(format!("the AUTO_INCREMENT counter of {} in the target", table.name));
+                migration.say_held_up(format!("the AUTO_INCREMENT counter of {}", table.name), Blockers::Target);
                 session.execute(&format!("{MARK} {}", table.counter.raise(&table.name, table.floor))).await?;
             }
         }
@@ -113,10 +113,11 @@ impl Counters {
     /// In the outage, after the last change was applied and the sources were read.
     pub(crate) async fn finish(&mut self, migration: &Migration, session: &mut Inspector) -> Result<()> {
         let due: Vec<&Table> = self.due().await?.into_iter().map(|idx| &self.tables[idx]).collect();
-        migration.say(match crate::proof::problem::list(due.iter().map(|it| &it.name)) {
+        let wait = match crate::proof::problem::list(due.iter().map(|it| &it.name)) {
             Some(names) => format!("the metadata locks to raise counters in the target ({names})"),
             None => "the sequences in the target".to_owned(),
-        });
+        };
+        migration.say_held_up(wait, Blockers::Target);
         let of_tables = due.iter().map(|it| format!("{MARK} {}", it.counter.raise(&it.name, it.wanted)));
         // SETVAL never moves a sequence back.
         let of_sequences =

@@ -16,7 +16,7 @@ use jiff::SignedDuration;
 use tokio::time::Instant;
 
 use crate::{
-    Inventory, Migration, Result,
+    Inventory, Migration, Result, Source,
     proof::{
         TaskStatus,
         goal::{Goal, Proof, not_validated},
@@ -98,7 +98,7 @@ pub async fn check(
     let mut summary =
         format!("{} of {} tables are equal ({n_rows} rows at their last scan)", equal().count(), tables.len());
     let task = cluster.status().await;
-    if let Some(idle) = list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(|it| it.id())) {
+    if let Some(idle) = list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(Source::side)) {
         summary += &format!("; {idle} is not replicating, so any write to it means a full comparison in the outage");
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
@@ -131,14 +131,14 @@ async fn unfinished(
     for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
         let is_idle = lag::is_idle(source, &task);
         if effort == Effort::Compare && has_caught_up && is_idle && validator.missing_scans(is_idle).is_some() {
-            migration.say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
-            cluster.compare_idle(&source.config.id).await?;
+            migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
+            cluster.compare_idle(source).await?;
             validator.refresh(migration).await?;
         }
         if effort == Effort::Stored || (has_caught_up && is_idle) {
             let error = || validator.status.error.as_ref().map(|it| it.message.clone());
             let missing = validator.missing_scans(is_idle).or_else(error);
-            problems.extend(missing.map(|missing| not_validated(source.id(), validator, missing)));
+            problems.extend(missing.map(|missing| not_validated(source, validator, missing)));
         }
     }
     let finding = |problem: &ProofProblem| {
@@ -183,7 +183,7 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         }
         let _closed = conn.disconnect().await;
         let of_source = ChunkRow::duplicates(&chunks).into_iter();
-        duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in source {}", source.id())));
+        duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in {}", source.side())));
     }
     let problems = [
         list(duplicates).map(|tables| ProofProblem::Duplicates { tables }),

@@ -50,10 +50,9 @@ impl Drain {
         let (mut proof, task) = (Box::pin(Proof::connect(migration)).await?, cluster.status().await);
         for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
             if lag::is_idle(source, &task) && !migration.options.recompares {
-                migration
-                    .say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
+                migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
                 validator.store.request_round().await?;
-                cluster.compare_idle(&source.config.id).await?;
+                cluster.compare_idle(source).await?;
             }
         }
         let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
@@ -87,7 +86,7 @@ impl Drain {
         let mut ordered = Vec::new();
         for source in &migration.sources {
             let unmarked =
-                || ProofProblem::Behind { id: source.id().clone(), missing: "its binlog's end is not known".into() };
+                || ProofProblem::Behind { side: source.side(), missing: "its binlog's end is not known".into() };
             ordered.push(ends.get(source.id()).ok_or_else(unmarked)?.clone());
         }
         let proof = &mut self.proof;
@@ -118,12 +117,12 @@ async fn complete_idle(
         if validator.missing_scans(true).is_none() && has_validated(&validator.status, end) {
             continue;
         }
-        migration.say(format!("the comparison of all rows of source {}, which is not replicating", source.id()));
+        migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
         validator.store.request_round().await?;
-        cluster.compare_idle(&source.config.id).await?;
+        cluster.compare_idle(source).await?;
         validator.refresh(migration).await?;
         if let Some(missing) = validator.missing_scans(true) {
-            return Err(not_validated(source.id(), validator, missing).into());
+            return Err(not_validated(source, validator, missing).into());
         }
     }
     Ok(())

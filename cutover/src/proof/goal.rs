@@ -10,10 +10,10 @@ use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Migration, Result,
+    Blockers, Migration, Result, Source,
     proof::{
         TaskStatus, lag,
-        problem::{ProofProblem, list},
+        problem::ProofProblem,
         urgency::URGENT_FOR,
         validator::{End, Validator, missing_changes},
     },
@@ -23,10 +23,6 @@ use crate::{
 const POLLS_PER_WAIT: u32 = 50;
 const MIN_POLL: Duration = Duration::from_millis(3);
 const MAX_POLL: Duration = Duration::from_millis(200);
-
-/// It fails without the privilege PROCESS, and the hint is left out.
-const WRITING_CONNECTIONS: &str =
-    "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_rows_modified > 0";
 
 /// Connections to all servers. The vectors are in the order of the migration's sources.
 pub(crate) struct Proof {
@@ -81,7 +77,7 @@ impl Proof {
                 let unvalidated = || {
                     let missing = validator.missing_scans(false);
                     let missing = missing.or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
-                    Some(not_validated(source.id(), validator, missing))
+                    Some(not_validated(source, validator, missing))
                 };
                 let problem = lag::of(source, &end.1, &task, validator.replicated_past(end));
                 let needs_results = !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
@@ -98,16 +94,26 @@ impl Proof {
             };
             match problems.first() {
                 Some(_) if is_late && goal == Goal::Validated => {
-                    return Ok(self.name_open_transactions(migration, problems).await);
+                    if let Some(ProofProblem::Behind { missing, .. } | ProofProblem::NotValidated { missing, .. }) =
+                        problems.first_mut()
+                    {
+                        missing.push_str(&migration.wait.clause());
+                    }
+                    return Ok(problems);
                 }
                 Some(_) if is_late || problems.iter().any(|it| matches!(it, ProofProblem::Paused { .. })) => {
                     return Ok(problems);
                 }
-                Some(ProofProblem::Behind { id, missing }) => {
-                    migration.say(format!("replication of source {id} ({missing})"))
+                Some(ProofProblem::Behind { side, missing }) => {
+                    migration.say_held_up(format!("replication of {side} ({missing})"), Blockers::Target);
                 }
-                Some(ProofProblem::NotValidated { id, missing }) => {
-                    migration.say(format!("validation of source {id} ({missing})"))
+                Some(ProofProblem::NotValidated { side, missing }) => {
+                    let wait = format!("validation of {side} ({missing})");
+                    if self.validators.iter().any(|validator| validator.status.pending != ChangeCounts::default()) {
+                        migration.say_held_up(wait, Blockers::SourceWriters);
+                    } else {
+                        migration.say(wait);
+                    }
                 }
                 Some(_) | None => return Ok(problems),
             }
@@ -127,34 +133,14 @@ impl Proof {
         Ok(end
             .map(|end| TargetPosition { server_uuid: self.target.facts().server_uuid.clone(), position: end.position }))
     }
-
-    /// A changed row is not compared while a transaction has changed it again.
-    async fn name_open_transactions(
-        &mut self,
-        migration: &Migration,
-        mut problems: Vec<ProofProblem>,
-    ) -> Vec<ProofProblem> {
-        for ((source, validator), server) in migration.sources.iter().zip(&self.validators).zip(&mut self.sources) {
-            for problem in &mut problems {
-                if let ProofProblem::NotValidated { id, missing } = problem
-                    && id == source.id()
-                    && validator.status.pending != ChangeCounts::default()
-                    && let Some(open) = server.query::<u64>(WRITING_CONNECTIONS).await.ok().and_then(list)
-                {
-                    missing.push_str(&format!("; these connections have uncommitted changes: {open}"));
-                }
-            }
-        }
-        problems
-    }
 }
 
 /// Adds the validator's own explanation to `missing`.
-pub(crate) fn not_validated(id: &dm_model::SourceId, validator: &Validator, missing: String) -> ProofProblem {
+pub(crate) fn not_validated(source: &Source, validator: &Validator, missing: String) -> ProofProblem {
     let missing = match (&validator.status.error, &validator.status.waiting) {
         (Some(error), _) => error.message.clone(),
         (None, Some(waiting)) => format!("{missing}; validation waits for {waiting}"),
         (None, None) => missing,
     };
-    ProofProblem::NotValidated { id: id.clone(), missing }
+    ProofProblem::NotValidated { side: source.side(), missing }
 }

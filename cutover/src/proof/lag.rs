@@ -29,9 +29,9 @@ pub(crate) fn of(
     task: &pb::QueryStatusListResponse,
     replicated: Option<&Replicated>,
 ) -> Option<ProofProblem> {
-    let id = source.id().clone();
+    let side = source.side();
     let Some(subtask) = task.subtask_on(source.id().as_str()) else {
-        return Some(ProofProblem::Behind { id, missing: format!("its status is not known ({})", task.msg) });
+        return Some(ProofProblem::Behind { side, missing: format!("its status is not known ({})", task.msg) });
     };
     let missing = match &subtask.status {
         _ if subtask.phase() == State::Finished => return None,
@@ -46,7 +46,7 @@ pub(crate) fn of(
         Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
     };
     let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
-    Some(if needs_operator { ProofProblem::Paused { id, missing } } else { ProofProblem::Behind { id, missing } })
+    Some(if needs_operator { ProofProblem::Paused { side, missing } } else { ProofProblem::Behind { side, missing } })
 }
 
 /// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does

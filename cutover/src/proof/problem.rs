@@ -4,20 +4,21 @@ use std::fmt::Display;
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    SourceId,
     error::{Class, Code, Coded, Level, Scope},
     human::short_list,
 };
 use jiff::SignedDuration;
 
+use crate::Side;
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProofProblem {
-    #[error("the target does not have everything from source {id}: {missing}")]
-    Behind { id: SourceId, missing: String },
-    #[error("the task is paused, and the target does not have everything from source {id}: {missing}")]
-    Paused { id: SourceId, missing: String },
-    #[error("source {id} is not validated: {missing}")]
-    NotValidated { id: SourceId, missing: String },
+    #[error("the target does not have everything from {side}: {missing}")]
+    Behind { side: Side, missing: String },
+    #[error("the task is paused, and the target does not have everything from {side}: {missing}")]
+    Paused { side: Side, missing: String },
+    #[error("{side} is not validated: {missing}")]
+    NotValidated { side: Side, missing: String },
     #[error("tables differ: {tables}")]
     Different { tables: String, is_cut_over: bool },
     #[error("tables were not compared: {tables}")]

@@ -94,19 +94,19 @@ pub(crate) async fn await_end(
     server: &mut Inspector,
     mut open: Vec<Transaction>,
 ) -> Result<Option<BlockProblem>> {
-    let (start, id) = (Instant::now(), source.id());
+    let (start, side) = (Instant::now(), source.side());
     while let Some(first) = open.first() {
         let (what, problem) = match first.session {
             Some(connection) => (
                 format!("the open transaction of connection {connection}"),
-                BlockProblem::Uncommitted { id: id.clone(), connection },
+                BlockProblem::Uncommitted { side: side.clone(), connection },
             ),
-            None => ("a prepared XA transaction".to_owned(), BlockProblem::Prepared { id: id.clone() }),
+            None => ("a prepared XA transaction".to_owned(), BlockProblem::Prepared { side: side.clone() }),
         };
         if start.elapsed() >= PATIENCE {
             return Ok(Some(problem));
         }
-        migration.say(format!("{what} in source {id}"));
+        migration.say(format!("{what} in {side}"));
         sleep(POLL).await;
         open = transactions(server).await?.into_iter().filter(|now| open.iter().any(|it| it.id == now.id)).collect();
     }

@@ -32,7 +32,7 @@ pub(crate) struct Write {
 
 impl Cursor {
     pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
-        let no_binlog = || BlockProblem::Setting { id: source.id().clone(), violation: Violation::BinlogOff };
+        let no_binlog = || BlockProblem::Setting { side: source.side(), violation: Violation::BinlogOff };
         let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
         Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default() })
     }
@@ -55,7 +55,7 @@ impl Cursor {
             files = files.into_iter().skip_while(|file| *file != from.file).collect();
         }
         if server.facts().server_uuid != self.server_uuid || files.is_empty() || !end.position.has_reached(&from) {
-            return Ok(Err(BlockProblem::OtherBinlog { id: source.id().clone() }));
+            return Ok(Err(BlockProblem::OtherBinlog { side: source.side() }));
         }
         let mut write = None;
         for file in files {

@@ -19,7 +19,7 @@ use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    Migration, Result, Source,
+    Blockers, Migration, Result, Source,
     write_block::{
         activity::{self, POLL, QUIET_POLL},
         binlog::{Cursor, Write},
@@ -65,11 +65,12 @@ pub async fn impose(
     let state = State::read(session, &block.restrictions, &block.writers).await?;
     let this = Imposition { migration, source, block, held, state };
     this.stop_events(session).await?;
-    migration.say(format!("the account locks in source {}", source.id()));
+    migration.say(format!("the account locks in {}", source.side()));
     this.state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
     let (grace_end, mut killed) = (Instant::now() + GRACE, Killed::new());
     if block.kind == BlockKind::Server {
-        migration.say(format!("`read_only` in source {}, which running statements hold up", source.id()));
+        let wait = format!("`read_only` in {}, which running statements hold up", source.side());
+        migration.say_held_up(wait, Blockers::Sources);
         tokio::select! {
             biased;
             outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => outcome?,
@@ -84,14 +85,14 @@ pub async fn impose(
     if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
         return Err(problem.into());
     }
-    let bypassed = BlockProblem::Bypassed { id: source.id().clone(), sessions: short_list(killed.values()) };
+    let bypassed = BlockProblem::Bypassed { side: source.side(), sessions: short_list(killed.values()) };
     Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 
 impl Imposition<'_> {
     /// A running event is not killed, because nothing would repeat its work. The application still writes meanwhile.
     async fn stop_events(&self, session: &mut Inspector) -> Result<()> {
-        let (id, restrictions) = (self.source.id(), &self.block.restrictions);
+        let (side, restrictions) = (self.source.side(), &self.block.restrictions);
         let definers = restrictions.iter().filter_map(|it| match it {
             Restriction::DisabledEvent { definer, .. } => Some(definer),
             Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => None,
@@ -100,13 +101,13 @@ impl Imposition<'_> {
         if definers.is_empty() {
             return Ok(());
         }
-        self.migration.say(format!("ALTER EVENT in source {id}"));
+        self.migration.say(format!("ALTER EVENT in {side}"));
         self.state.disable_events(session, restrictions).await?;
         let mut running = activity::sessions(session).await?;
         loop {
             running.retain(|it| definers.iter().any(|definer| it.runs_event_of(definer)));
             let Some(first) = running.first() else { return Ok(()) };
-            self.migration.say(format!("the running event in {first} in source {id}"));
+            self.migration.say(format!("the running event in {first} in {side}"));
             sleep(POLL).await;
             let now = activity::sessions(session).await?.into_iter();
             running = now.filter(|now| running.iter().any(|it| it.id == now.id)).collect();
@@ -160,7 +161,7 @@ impl Imposition<'_> {
             }
             is_first_look = false;
             let Some(first) = remaining.first() else { return Ok(killed) };
-            self.migration.say(format!("the end of {first} in source {}", self.source.id()));
+            self.migration.say(format!("the end of {first} in {}", self.source.side()));
             kill::connections(server, &doomed).await?;
             killed.extend(sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())));
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
@@ -186,20 +187,20 @@ impl Imposition<'_> {
 
     /// Writes that trail a pause command restart the quiet time. One that comes a whole quiet time late is a failure.
     async fn await_quiet(&self, server: &mut Inspector) -> Result<()> {
-        let (id, quiet_ms) = (self.source.id(), self.migration.options.quiet_ms);
+        let (side, quiet_ms) = (self.source.side(), self.migration.options.quiet_ms);
         let (quiet, start) = (Duration::from_millis(quiet_ms), Instant::now());
         let (mut cursor, mut since) = (Cursor::at_end(self.source, server).await?, start);
-        self.migration.say(format!("{} without a write to source {id}", dm_model::human::duration(quiet)));
+        self.migration.say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
         loop {
             sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;
             let is_over = since.elapsed() >= quiet;
             // First, so that the look includes what a replica applies meanwhile.
             if is_over && let Some(lag) = server.replica_lag().await? {
-                return Err(BlockProblem::Lagging { id: id.clone(), lag }.into());
+                return Err(BlockProblem::Lagging { side, lag }.into());
             }
             match cursor.look(self.source, server).await?? {
                 Some(Write { what, position }) if start.elapsed() >= quiet => {
-                    return Err(BlockProblem::Written { id: id.clone(), what, position }.into());
+                    return Err(BlockProblem::Written { side, what, position }.into());
                 }
                 Some(_) => since = Instant::now(),
                 None if is_over => return Ok(()),

@@ -2,70 +2,70 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    BinlogPosition, Provider, SourceId,
+    BinlogPosition, Provider,
     error::{Class, Code, Coded, Level, Scope},
     server::check::Violation,
 };
 use dm_mysql::replica_status::ReplicaLag;
 
+use crate::Side;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlockProblem {
-    #[error("somebody still writes to source {id}: {what} at {position}")]
-    Written { id: SourceId, what: String, position: BinlogPosition },
-    #[error("former source {id} was written to after the cutover: {what} at {position}")]
-    WrittenLate { id: SourceId, what: String, position: BinlogPosition },
-    #[error("source {id} has uncommitted changes of connection {connection}")]
-    Uncommitted { id: SourceId, connection: u64 },
-    #[error("source {id} has a prepared XA transaction")]
-    Prepared { id: SourceId },
-    #[error("DM cannot verify that the writes to source {id} have stopped, because {violation}")]
-    Setting { id: SourceId, violation: Violation },
-    #[error("source {id} is another server than before, or its binlog was reset, purged or switched off")]
-    OtherBinlog { id: SourceId },
-    #[error("source {id} is a replica and may lack changes: {lag}")]
-    Lagging { id: SourceId, lag: ReplicaLag },
-    #[error("source {id} receives writes from another server, which a block on it does not stop")]
-    Replica { id: SourceId },
-    #[error("the block `{kind}` in source {id} would also stop {others}")]
-    StopsOthers { id: SourceId, kind: &'static str, others: String },
-    #[error("sessions that use migrated tables of source {id} are not stopped by the block: {sessions}")]
-    Intruders { id: SourceId, sessions: String },
-    #[error("sessions of source {id} bypass dm-proxy, and the block will end them: {sessions}")]
-    Bypassing { id: SourceId, sessions: String },
-    #[error("the block has ended sessions of source {id} that no dm-proxy held: {sessions}")]
-    Bypassed { id: SourceId, sessions: String },
-    #[error("the application uses DM's own account {account} in source {id}, and the block cannot stop it")]
-    SharedAccount { id: SourceId, account: String },
-    #[error("the block would stop nobody in source {id}: only DM and administrators can write ({accounts})")]
-    StopsNobody { id: SourceId, accounts: String },
+    #[error("somebody still writes to {side}: {what} at {position}")]
+    Written { side: Side, what: String, position: BinlogPosition },
+    #[error("the former source {side} was written to after the cutover: {what} at {position}")]
+    WrittenLate { side: Side, what: String, position: BinlogPosition },
+    #[error("{side} has uncommitted changes of connection {connection}")]
+    Uncommitted { side: Side, connection: u64 },
+    #[error("{side} has a prepared XA transaction")]
+    Prepared { side: Side },
+    #[error("DM cannot verify that the writes to {side} have stopped, because {violation}")]
+    Setting { side: Side, violation: Violation },
+    #[error("{side} is another server than before, or its binlog was reset, purged or switched off")]
+    OtherBinlog { side: Side },
+    #[error("{side} is a replica and may lack changes: {lag}")]
+    Lagging { side: Side, lag: ReplicaLag },
+    #[error("{side} receives writes from another server, which a block on it does not stop")]
+    Replica { side: Side },
+    #[error("the block `{kind}` in {side} would also stop {others}")]
+    StopsOthers { side: Side, kind: &'static str, others: String },
+    #[error("sessions that use migrated tables of {side} are not stopped by the block: {sessions}")]
+    Intruders { side: Side, sessions: String },
+    #[error("sessions of {side} bypass dm-proxy, and the block will end them: {sessions}")]
+    Bypassing { side: Side, sessions: String },
+    #[error("the block has ended sessions of {side} that no dm-proxy held: {sessions}")]
+    Bypassed { side: Side, sessions: String },
+    #[error("the application uses DM's own account {account} in {side}, and the block cannot stop it")]
+    SharedAccount { side: Side, account: String },
+    #[error("the block would stop nobody in {side}: only DM and administrators can write ({accounts})")]
+    StopsNobody { side: Side, accounts: String },
+    #[error("the block does not stop these administrators of {side}, and the application may use them: {accounts}")]
+    Administrators { side: Side, accounts: String },
     #[error(
-        "the block does not stop these administrators of source {id}, and the application may use them: {accounts}"
+        "{side} is being written to ({what}) while no account that the block stops is connected, so the application may use {accounts}"
     )]
-    Administrators { id: SourceId, accounts: String },
-    #[error(
-        "source {id} is being written to ({what}) while no account that the block stops is connected, so the application may use {accounts}"
-    )]
-    Unexplained { id: SourceId, what: String, accounts: String },
+    Unexplained { side: Side, what: String, accounts: String },
     #[error("no source has an account that DM may lock for {names}")]
     UnknownAccounts { names: String },
-    #[error("events outside the migration may write to migrated tables of source {id}: {events}")]
-    ForeignEvents { id: SourceId, events: String },
-    #[error("events of source {id} use dynamic SQL or procedures that DM cannot read: {events}")]
-    OpaqueEvents { id: SourceId, events: String },
-    #[error("DM's user in source {id} may not read {what}")]
-    Hidden { id: SourceId, what: &'static str },
-    #[error("the replicas of source {id} will get the block's ALTER USER and ALTER EVENT statements")]
-    Logged { id: SourceId },
-    #[error("accounts that `--accounts` omits can still write to migrated tables of source {id}: {accounts}")]
-    Omitted { id: SourceId, accounts: String },
-    #[error("somebody has lifted a part of the block in source {id}: {restriction}")]
-    Lifted { id: SourceId, restriction: String },
-    #[error("source {id} is also the target, so `read_only` would stop the migration")]
-    IsTarget { id: SourceId },
+    #[error("events outside the migration may write to migrated tables of {side}: {events}")]
+    ForeignEvents { side: Side, events: String },
+    #[error("events of {side} use dynamic SQL or procedures that DM cannot read: {events}")]
+    OpaqueEvents { side: Side, events: String },
+    #[error("DM's user in {side} may not read {what}")]
+    Hidden { side: Side, what: &'static str },
+    #[error("the replicas of {side} will get the block's ALTER USER and ALTER EVENT statements")]
+    Logged { side: Side },
+    #[error("accounts that `--accounts` omits can still write to migrated tables of {side}: {accounts}")]
+    Omitted { side: Side, accounts: String },
+    #[error("somebody has lifted a part of the block in {side}: {restriction}")]
+    Lifted { side: Side, restriction: String },
+    #[error("{side} is also the target, so `read_only` would stop the migration")]
+    IsTarget { side: Side },
     #[error("the reverse task needs `super_read_only` off, and only that stops {accounts}")]
     Readmitted { accounts: String },
-    #[error("source {id} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
-    NoLocks { id: SourceId, accounts: String },
+    #[error("{side} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
+    NoLocks { side: Side, accounts: String },
     #[error("cannot {action}")]
     Refused {
         action: &'static str,

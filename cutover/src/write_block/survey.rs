@@ -51,7 +51,7 @@ impl Survey {
         let [source] = &migration.sources[..] else { return Ok(None) };
         let mut sessions = activity::sessions(&mut source.connect().await?).await?;
         sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
-        let problem = BlockProblem::Bypassing { id: source.id().clone(), sessions: short_list(&sessions) };
+        let problem = BlockProblem::Bypassing { side: source.side(), sessions: short_list(&sessions) };
         Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
     }
 }
@@ -153,7 +153,7 @@ pub async fn survey_target(
     let grants = target.grants().await?;
     let user = User::read(&mut target, migration.target_address(), grants).await?;
     let missing = user.missing_for(&inherited, &logins);
-    let finding = user.finding(&missing, "the target".to_owned(), "let the application write".to_owned());
+    let finding = user.finding(&missing, migration.target_side().to_string(), "let the application write".to_owned());
     Ok((inherited, Vec::from_iter(finding)))
 }
 
@@ -184,12 +184,12 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
 
 /// What would fail the block of any kind, and does not pass by itself.
 async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
-    let id = || source.id().clone();
+    let side = || source.side();
     let no_binlog = Requirement::Binlog.check(server.facts());
-    let mut problems = Vec::from_iter(no_binlog.map(|violation| BlockProblem::Setting { id: id(), violation }));
+    let mut problems = Vec::from_iter(no_binlog.map(|violation| BlockProblem::Setting { side: side(), violation }));
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
-    problems.extend(stuck.map(|lag| BlockProblem::Lagging { id: id(), lag }));
+    problems.extend(stuck.map(|lag| BlockProblem::Lagging { side: side(), lag }));
     let prepared = activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
     problems.extend(activity::await_end(migration, source, server, prepared).await?);
     Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())

@@ -144,13 +144,13 @@ impl Post {
     }
 
     async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
-        let (id, mut server) = (source.id().clone(), self.take_connection(source).await?);
+        let (side, mut server) = (source.side(), self.take_connection(source).await?);
         let (Some(cursor), Some(census), Some(block)) = (&mut self.cursor, &self.census, block) else {
-            return Err(BlockProblem::Lifted { id, restriction: "it was never imposed".to_owned() }.into());
+            return Err(BlockProblem::Lifted { side, restriction: "it was never imposed".to_owned() }.into());
         };
         let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
         if let Some(lifted) = block.restrictions.iter().find(|it| state.needs(Change::Impose, it)) {
-            return Err(BlockProblem::Lifted { id, restriction: describe(lifted) }.into());
+            return Err(BlockProblem::Lifted { side, restriction: describe(lifted) }.into());
         }
         // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
         let mut open = activity::transactions(&mut server).await?;
@@ -167,13 +167,13 @@ impl Post {
             let is_intruder = |it: &ServerSession| !self.held.contains(&it.id) && passes(census, block, &state, it);
             require_no_intruder(source, &mut server, sessions, is_intruder).await?;
         } else if let Some(lag) = server.replica_lag().await? {
-            return Err(BlockProblem::Lagging { id, lag }.into());
+            return Err(BlockProblem::Lagging { side, lag }.into());
         }
         // A write stays ahead of the cursor, so that a repeated call fails again.
         let marked = cursor.location.clone();
         if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
             cursor.location = marked;
-            return Err(BlockProblem::Written { id, what, position }.into());
+            return Err(BlockProblem::Written { side, what, position }.into());
         }
         self.connection = Some(server);
         Ok(())
@@ -191,7 +191,7 @@ impl Post {
             Ok(Some(Write { what, position })) => {
                 // The caller may drop the look at all sources before it has this finding.
                 cursor.location = before;
-                Some(BlockProblem::WrittenLate { id: source.id().clone(), what, position }.to_finding(Severity::Fatal))
+                Some(BlockProblem::WrittenLate { side: source.side(), what, position }.to_finding(Severity::Fatal))
             }
             Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
         };

@@ -65,6 +65,7 @@ pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record:
         () = Box::pin(run_steps(&run)) => {}
         never = Box::pin(run_commands(&run)) => match never {},
         never = Box::pin(keep_urgent(&run)) => match never {},
+        never = Box::pin(dm_cutover::name_blockers(&run.migration)) => match never {},
     }
 }
 

@@ -52,9 +52,9 @@ impl TaskStatus for LocalStatus<'_> {
         })
     }
 
-    async fn compare_idle(&self, id: &dm_model::SubtaskId) -> Result<()> {
-        let compared = Box::pin(crate::jobs::compare_idle(self.context, id)).await?;
-        compared.map_err(|report| proof::not_compared(&id.source, report.message))
+    async fn compare_idle(&self, source: &dm_cutover::Source) -> Result<()> {
+        let compared = Box::pin(crate::jobs::compare_idle(self.context, &source.config.id)).await?;
+        compared.map_err(|report| proof::not_compared(source, report.message))
     }
 }
 

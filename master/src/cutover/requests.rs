@@ -73,6 +73,7 @@ pub(crate) async fn check(
             data = Box::pin(data(&status, &migration, Effort::Compare)) => Some(data),
             () = sleep(COMPARE_WAIT) => None,
             never = Box::pin(proof::keep_urgent(&migration)) => match never {},
+            never = Box::pin(dm_cutover::name_blockers(&migration)) => match never {},
         }
     } else {
         Some(Box::pin(data(&status, &migration, Effort::Stored)).await)

@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
-use dm_cutover::{Result, checklist};
+use dm_cutover::{Blockers, Result, checklist};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
-    plan::Program,
+    plan::{Program, Role},
 };
-use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
+use dm_cutover_rules::rollback_plan::{lock_name, reverse_name};
 use dm_mysql::{inspector::Inspector, text::literal};
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +38,7 @@ pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
 }
 
 pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
-    run.migration.say(format!("the metadata lock to create {}, which an open transaction holds", program.title));
+    run.migration.say_held_up(format!("the metadata lock to create {}", program.title), blockers_of(program));
     checklist::create(session, program).await
 }
 
@@ -51,8 +51,12 @@ pub(super) async fn create_or_report(run: &Run<'_>, session: &mut Inspector, pro
 }
 
 pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
-    run.migration.say(format!("the metadata lock to remove {}, which an open transaction holds", program.title));
+    run.migration.say_held_up(format!("the metadata lock to remove {}", program.title), blockers_of(program));
     checklist::remove(session, program).await
+}
+
+fn blockers_of(program: &Program) -> Blockers {
+    if program.role == Role::SourceTrigger { Blockers::Sources } else { Blockers::Target }
 }
 
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
@@ -62,7 +66,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
     let server = server.without_function_check();
     let mut session = Box::pin(Inspector::connect(&server)).await?;
     let cluster = run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
-    let lock = format!("dm-{}", reverse_source_id(&format!("{cluster}/{side}")));
+    let lock = lock_name(&format!("{cluster}/{side}"));
     let began = Instant::now();
     loop {
         // TiDB does not reveal a lock's holder. It has no triggers and no way back, so no late statement harms it.

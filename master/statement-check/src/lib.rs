@@ -102,7 +102,7 @@ async fn check_workload(
         let workload = if let Some((workload, _)) = given {
             workload
         } else {
-            origins.push(format!("the performance_schema of source {}", source.id()));
+            origins.push(format!("the performance_schema of {}", source.side()));
             recorded = digests::read(source, &mut server, &mut tally).await?;
             add_omitted(&recorded, &mut tally);
             &recorded

@@ -56,7 +56,7 @@ impl<S: TaskStatus> Run<'_, S> {
         tally: &mut Tally,
     ) -> Result<bool> {
         let (migration, source) = (self.migration, &self.migration.sources[self.source_idx]);
-        migration.say(format!("the analysis of the statements of source {}", source.id()));
+        migration.say(format!("the analysis of the statements of {}", source.side()));
         let mut target = migration.connect_target().await?;
         let catalog =
             Arc::new(Catalog::read(inventory, (self.source_idx, source), &mut self.server, &mut target).await?);
@@ -192,7 +192,7 @@ impl<S: TaskStatus> Run<'_, S> {
     /// Waits until the target has what the source has now, and returns that location. `None` if it does not get there.
     async fn catch_up(&mut self) -> Result<Option<Location>> {
         let source = &self.migration.sources[self.source_idx];
-        self.migration.say(format!("the replication of source {}", source.id()));
+        self.migration.say(format!("the replication of {}", source.side()));
         let end = if source.is_replicated() { self.server.binlog_end().await? } else { None };
         let Some(end) = end else { return Ok(None) };
         let waited = timeout(MAX_LAG.min(self.remaining() / 2), wait_until_applied(source, &end, self.cluster)).await;

@@ -15,7 +15,8 @@ async fn prepared_statements_are_checked_with_their_parameters_and_settings() ->
     let mut conns = [connect(&a).await?, connect(&b).await?, connect(&private).await?];
     // The driver's own queries are no workload.
     let report = shop.json("check-statements shop").await?;
-    ensure!(report["check"]["origins"] == json!(["the performance_schema of source s"]), "{report}");
+    let origin = format!("the performance_schema of 127.0.0.1:{}/shop", shop.source.port());
+    ensure!(report["check"]["origins"] == json!([origin]), "{report}");
 
     // The answers differ only for one parameter, and the statement is valid only in the session's sql_mode.
     shop.target.execute(&["INSERT INTO shop.totals VALUES (4711, 1)"]).await?;

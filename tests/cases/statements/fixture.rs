@@ -109,7 +109,7 @@ impl TaskStatus for Shop {
         pb::QueryStatusListResponse { sources: vec![source], ..Default::default() }
     }
 
-    async fn compare_idle(&self, _: &dm_model::SubtaskId) -> dm_cutover::Result<()> {
+    async fn compare_idle(&self, _: &dm_cutover::Source) -> dm_cutover::Result<()> {
         unreachable!("the check validates nothing")
     }
 }

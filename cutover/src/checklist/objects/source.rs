@@ -53,7 +53,7 @@ impl SourceObjects {
         let mut hidden = None;
         if !kinds.is_empty() {
             let names: Vec<String> = kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
-            let problem = ChecklistProblem::Hidden { id: source.id().clone(), kinds: names.join(", ") };
+            let problem = ChecklistProblem::Hidden { side: source.side(), kinds: names.join(", ") };
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
             hidden = Some(problem.blocks_until(&source.address(), user.grants.statements(&needs)));
         }
@@ -71,11 +71,8 @@ impl SourceObjects {
             .for_each(|it| needs.merge(user.to_restore(&it.in_source())));
         if !needs.is_empty() {
             let grants = user.grants.statements(&needs).join(" ");
-            irreversible.push(format!(
-                "DM's user could not restore the triggers of source {} without this on {}: {grants}",
-                source.id(),
-                source.address()
-            ));
+            irreversible
+                .push(format!("DM's user could not restore the triggers of {} without this: {grants}", source.side()));
         }
         // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();

@@ -51,7 +51,7 @@ impl Events {
             this.restrictions.retain(|it| user.missing_for(std::slice::from_ref(it), census.logins()).is_empty());
             return Ok(this);
         }
-        let id = || source.id().clone();
+        let side = || source.side();
         let with = |effect| {
             let found = foreign.iter().filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
             found.copied().collect::<Vec<_>>()
@@ -65,15 +65,16 @@ impl Events {
                 format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
             };
             let problem =
-                BlockProblem::ForeignEvents { id: id(), events: short_list(writing.iter().map(|it| &it.name)) };
+                BlockProblem::ForeignEvents { side: side(), events: short_list(writing.iter().map(|it| &it.name)) };
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
         this.duties.extend((!are_all).then_some(Duty::ListAllEvents));
         this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
         if !opaque.is_empty() {
-            let problem = BlockProblem::OpaqueEvents { id: id(), events: short_list(opaque.iter().map(|it| &it.name)) };
-            let events = opaque.iter().map(|it| format!("{} {}", id(), it.name));
+            let problem =
+                BlockProblem::OpaqueEvents { side: side(), events: short_list(opaque.iter().map(|it| &it.name)) };
+            let events = opaque.iter().map(|it| format!("{} {}", side(), it.name));
             this.findings.push(problem.to_finding(Severity::Blocks).about(events));
         }
         Ok(this)

@@ -94,27 +94,27 @@ impl<'a> BlockOption<'a> {
             ),
         ];
         let parts = parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
-        format!("Source {}, {}.", block.source, parts.collect::<Vec<_>>().join("; "))
+        format!("In {}, {}.", site.source.side(), parts.collect::<Vec<_>>().join("; "))
     }
 
     fn check_fitness(&mut self, site: &Site<'_>) {
-        let (id, Proposal { intruders, orphans, passing, stops_nobody, .. }) =
-            (|| site.source.id().clone(), &self.proposal);
+        let (side, Proposal { intruders, orphans, passing, stops_nobody, .. }) =
+            (|| site.source.side(), &self.proposal);
         let mut add = |problem: BlockProblem| self.findings.push(problem.to_finding(Severity::Fatal));
         if site.has_other_primary {
-            return add(BlockProblem::Replica { id: id() });
+            return add(BlockProblem::Replica { side: side() });
         }
         if site.census.is_target && self.block.kind == BlockKind::Server {
-            add(BlockProblem::IsTarget { id: id() });
+            add(BlockProblem::IsTarget { side: side() });
         }
         if !site.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
-            add(BlockProblem::NoLocks { id: id(), accounts });
+            add(BlockProblem::NoLocks { side: side(), accounts });
         }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
         let shared = intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
-            add(BlockProblem::SharedAccount { id: id(), account: login.account.to_string() });
+            add(BlockProblem::SharedAccount { side: side(), account: login.account.to_string() });
         }
         let mut sessions: Vec<_> =
             intruders.iter().filter(|(_, it)| it.class != Class::Own).map(|(it, _)| *it).collect();
@@ -123,19 +123,19 @@ impl<'a> BlockOption<'a> {
         if !sessions.is_empty() {
             self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
-            add(BlockProblem::StopsNobody { id: id(), accounts: short_list(passing.iter().map(|it| &it.account)) });
+            add(BlockProblem::StopsNobody { side: side(), accounts: short_list(passing.iter().map(|it| &it.account)) });
         }
     }
 
     fn check_others(&mut self, site: &Site<'_>) {
-        let (id, Proposal { stopped_others, passing, .. }) = (|| site.source.id().clone(), &self.proposal);
+        let (side, Proposal { stopped_others, passing, .. }) = (|| site.source.side(), &self.proposal);
         // A server that is read-only already stops nobody anew.
         let is_new = self.block.kind == BlockKind::Accounts
             || !site.state.is_read_only
             || locked_accounts(&self.block.restrictions).next().is_some();
         if is_new && !stopped_others.is_empty() && !site.migration.options.stops_others {
             let problem = BlockProblem::StopsOthers {
-                id: id(),
+                side: side(),
                 kind: self.block.kind.as_str(),
                 others: short_list(stopped_others),
             };
@@ -143,18 +143,18 @@ impl<'a> BlockOption<'a> {
         }
         let accounts = short_list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
         if !accounts.is_empty() {
-            self.findings.push(BlockProblem::Omitted { id: id(), accounts }.to_finding(Severity::Warning));
+            self.findings.push(BlockProblem::Omitted { side: side(), accounts }.to_finding(Severity::Warning));
         }
     }
 
     fn check_privileges(&mut self, site: &Site<'_>) {
-        let (Site { user, census, .. }, WriteBlock { source, kind, restrictions, .. }) = (site, &self.block);
+        let (Site { user, census, .. }, WriteBlock { kind, restrictions, .. }) = (site, &self.block);
         let mut duties: Vec<Duty> = Vec::new();
         let alters = restrictions.iter().any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
         duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
-            let hidden = |what| BlockProblem::Hidden { id: source.clone(), what };
+            let hidden = |what| BlockProblem::Hidden { side: site.source.side(), what };
             optional.push((vec![Duty::ListSessions], Severity::NotChecked, hidden("open transactions")));
             optional.push((site.events.duties.clone(), Severity::Blocks, hidden("all events and routines")));
         } else {
@@ -165,16 +165,20 @@ impl<'a> BlockOption<'a> {
             duties.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Duty::ActOnSystemUsers));
         }
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
-            optional.push((vec![Duty::SkipBinlog], Severity::Warning, BlockProblem::Logged { id: source.clone() }));
+            optional.push((
+                vec![Duty::SkipBinlog],
+                Severity::Warning,
+                BlockProblem::Logged { side: site.source.side() },
+            ));
         }
         let purpose = format!("impose the block `{}`", kind.as_str());
         let mut missing = user.missing_for(restrictions, census.logins());
         missing.merge(user.missing(&duties));
-        match user.finding(&missing, format!("source {source}"), purpose) {
+        match user.finding(&missing, site.source.side().to_string(), purpose) {
             Some(finding) => self.findings.push(finding),
             // The server hides the accounts in spite of the privilege. Such a block would stop nobody.
             None if census.logins.is_none() && *kind != BlockKind::External => {
-                let problem = BlockProblem::Hidden { id: source.clone(), what: "the grant tables" };
+                let problem = BlockProblem::Hidden { side: site.source.side(), what: "the grant tables" };
                 self.findings.push(problem.to_finding(Severity::Fatal));
             }
             None => {}

@@ -11,13 +11,13 @@ use dm_cutover_rules::{
     writers::{Class, Login},
     writes::Scope as _,
 };
-use dm_model::{Flavor, SourceId, TableName, human::short_list, shell_word};
+use dm_model::{Flavor, TableName, human::short_list, shell_word};
 use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep};
 
 use super::{BlockOption, Site};
 use crate::{
-    Migration, Result,
+    Migration, Result, Side,
     write_block::{
         activity::{self, QUIET_POLL},
         binlog::Cursor,
@@ -33,7 +33,7 @@ const RECENT_WRITES: &str = "SELECT table_schema, table_name, TIMESTAMPDIFF(SECO
 
 /// Those of one source; at least one.
 pub(super) struct Suspects {
-    id: SourceId,
+    side: Side,
     accounts: Vec<Account>,
     /// A write that no session of the application explains.
     write: Option<String>,
@@ -56,7 +56,7 @@ impl Suspects {
         }
         let suspects = option.proposal.undecided.iter().filter(|it| write.is_some() || !it.is_built_in());
         let accounts: Vec<Account> = suspects.map(|it| it.account.clone()).collect();
-        Ok((!accounts.is_empty()).then(|| Self { id: site.source.id().clone(), accounts, write }))
+        Ok((!accounts.is_empty()).then(|| Self { side: site.source.side(), accounts, write }))
     }
 
     /// `--accounts` applies to all sources, so each command has the accounts of all.
@@ -76,11 +76,11 @@ impl Suspects {
         };
         let cases = [("uses them", with_suspects), ("does not use them", others)];
         let commands = cases.into_iter().filter_map(command).collect::<Vec<_>>().join("\n");
-        let finding = |Self { id, accounts, write }| {
+        let finding = |Self { side, accounts, write }| {
             let accounts = short_list(accounts);
             let problem = match write {
-                Some(what) => BlockProblem::Unexplained { id, what, accounts },
-                None => BlockProblem::Administrators { id, accounts },
+                Some(what) => BlockProblem::Unexplained { side, what, accounts },
+                None => BlockProblem::Administrators { side, accounts },
             };
             problem.to_finding(Severity::Fatal).with_command(&commands)
         };
@@ -99,7 +99,7 @@ async fn unexplained_write(
     let (mut cursor, start) = (Cursor::at_end(source, server).await?, Instant::now());
     let Some(age) = age_of_last_write(site, server).await? else { return Ok(None) };
     let wait = Duration::from_millis(migration.options.quiet_ms).saturating_sub(age);
-    migration.say(format!("a session of the application, or a quiet time, in source {}", source.id()));
+    migration.say(format!("a session of the application, or a quiet time, in {}", source.side()));
     loop {
         let is_over = start.elapsed() >= wait;
         let write = cursor.look(source, server).await??;
