@@ -7,7 +7,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 17] = [
+const OURS: [&str; 18] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -22,6 +22,7 @@ const OURS: [&str; 17] = [
     "dm_kept_rows",
     "dm_deferred_index",
     "dm_prepared_transaction",
+    "dm_synced_object",
     "dm_validation",
     "dm_validation_table",
     "dm_validation_difference",

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
 use dm_mysql::{Purpose, ServerFacts, SingleStatement, pipeline, schema};
+use dm_store::StoreError;
 use dm_subtask::{ownership::Ownership, target::refuse_engine};
 use dm_translate::shard_column::ShardKeys;
 use mysql_async::{Conn, prelude::Queryable};
@@ -243,7 +244,15 @@ pub(super) async fn table_defs<'a>(
         targets.retain(|name| listed.contains(&key(name)) || schema::is_system(&name.schema));
     }
     let found = schema::create_tables(to, &targets).await?.into_iter().zip(targets);
-    found.filter_map(|(sql, target)| Some(source::parse(target, &sql?).map(|it| (target, it)))).collect()
+    found.filter_map(|(sql, target)| Some(parse(target, &sql?).map(|it| (target, it)))).collect()
+}
+
+/// Parses the target's answer to SHOW CREATE TABLE, which it also gives for a view.
+fn parse(target: &TableName, sql: &str) -> Result<Table, Error> {
+    if sql.starts_with("CREATE ALGORITHM") {
+        return Err(dm_mysql::Error::from(StoreError::ViewHasName { view: target.clone() }).into());
+    }
+    source::parse(target, sql)
 }
 
 /// Lower case by single characters, as in a server with `lower_case_table_names`.
@@ -254,7 +263,7 @@ pub(super) fn fold(name: &str) -> String {
 /// The target table's definition; `None` when there is no such table.
 pub(super) async fn table_def(to: &mut Conn, target: &TableName) -> Result<Option<Table>, Error> {
     let found = schema::create_table(to, target).await?;
-    found.map(|sql| source::parse(target, &sql)).transpose()
+    found.map(|sql| parse(target, &sql)).transpose()
 }
 
 /// True when the target table has more rows than this. The server does not count further.

@@ -1,7 +1,10 @@
 //! What can go wrong in the target although every statement succeeds, with the codes that operators see.
 
 use dm_fence::{StreamId, TakeoverError};
-use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
+use dm_model::{
+    TableName,
+    error::{Class, Code, Coded, Level, Retry, Scope},
+};
 
 /// The subtask's rows in the target belong to another cluster.
 pub(crate) const FOREIGN_CLUSTER: Code = Code::new(
@@ -59,6 +62,15 @@ const UNKNOWN_TIME_ZONE: Code = Code::new(
      time zone, then leave it out with `binlog skip`.",
 );
 
+/// A table cannot be created in the target, because a view has its name.
+const VIEW_HAS_NAME: Code = Code::new(
+    62100,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Remove the view from the target with DROP VIEW, then resume the task.",
+);
+
 /// Functions of this crate return it inside a [`dm_mysql::Error`]; [`dm_mysql::Error::downcast_ref`] finds it.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -72,6 +84,8 @@ pub enum StoreError {
     EditedRow { stream: StreamId, applier: u16 },
     #[error("the target does not know the time zone in which the source executed the statement (`{names}`)")]
     UnknownTimeZone { names: String },
+    #[error("the target has the view {view}, and a table of the source needs that name")]
+    ViewHasName { view: TableName },
     #[error("takeover of the target failed")]
     Takeover(#[source] TakeoverError),
 }
@@ -88,7 +102,8 @@ impl StoreError {
             Self::CorruptMeta { .. }
             | Self::NewerMeta { .. }
             | Self::EditedRow { .. }
-            | Self::UnknownTimeZone { .. } => Retry::Never,
+            | Self::UnknownTimeZone { .. }
+            | Self::ViewHasName { .. } => Retry::Never,
             Self::Takeover(stop) => match stop {
                 TakeoverError::Locked { .. }
                 | TakeoverError::Lost { .. }
@@ -109,6 +124,7 @@ impl Coded for StoreError {
             Self::NewerMeta { .. } => NEWER_META,
             Self::EditedRow { .. } => EDITED_ROW,
             Self::UnknownTimeZone { .. } => UNKNOWN_TIME_ZONE,
+            Self::ViewHasName { .. } => VIEW_HAS_NAME,
             Self::Takeover(stop) => match stop {
                 TakeoverError::ForeignCluster { .. } => FOREIGN_CLUSTER,
                 TakeoverError::Superseded { .. } => SUPERSEDED,

@@ -35,8 +35,8 @@ use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 use dm_mysql::{Connector, Purpose, text};
 pub use outcome::ApplierOutcome;
 pub use records::{
-    chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa, stream, table_check,
-    table_copy, table_def, table_stream, task_fact,
+    chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa, stream,
+    synced_object, table_check, table_copy, table_def, table_stream, task_fact,
 };
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};

@@ -18,6 +18,7 @@ mod watch;
 
 use std::time::Duration;
 
+use dm_ddl::SqlMode;
 use dm_fence::{
     DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
     as_row_step, classify_sent,
@@ -32,6 +33,7 @@ use super::{
     applier::{Applier, ApplierConnection, Fence, closed},
     intent, row_step,
     running_ddl::{self, StatementState},
+    synced_object,
 };
 use crate::{ddl_jobs, error::StoreError, fail_point};
 
@@ -265,6 +267,8 @@ impl Applier {
         let before = match &mut self.connected {
             Some(ApplierConnection { conn, facts, .. }) => {
                 async {
+                    let sql_mode = SqlMode::parse(piece.settings.sql_mode.as_deref().unwrap_or_default());
+                    Box::pin(synced_object::free_name(conn, &self.target, facts, &piece.statement, sql_mode)).await?;
                     let job_floor = if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
                     Ok((running_ddl::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
                 }

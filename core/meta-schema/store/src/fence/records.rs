@@ -8,6 +8,7 @@ pub mod kept_rows;
 pub mod merged_table;
 pub mod prepared_xa;
 pub mod stream;
+pub mod synced_object;
 pub mod table_check;
 pub mod table_copy;
 pub mod table_def;
