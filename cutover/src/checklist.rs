@@ -6,6 +6,7 @@
 mod accounts;
 mod definitions;
 mod fingerprint;
+mod missed_events;
 mod object_plan;
 mod objects;
 mod problem;
@@ -31,20 +32,27 @@ pub use self::{
     accounts::application_hashes,
     definitions::check_object,
     fingerprint::Fingerprint,
-    object_plan::{Adoption, ObjectPlan},
+    missed_events::missed_events,
+    object_plan::ObjectPlan,
+    objects::{Adoption, ObjectUpdate},
     program::{create, remove},
     proxies::review_proxies,
     settings::session_differences,
     statistics::analyze,
 };
-use self::{objects::Objects, schema::Schema};
+use self::{
+    objects::{Objects, Occasion},
+    schema::Schema,
+};
 use crate::{Inventory, Migration, Result};
 
 /// The result of [`review`].
 pub struct Review {
     /// Schema, Objects, Accounts, Settings and Statistics.
     pub items: Vec<Item>,
-    /// Within each role, in the order of creation.
+    /// The changes of views and routines.
+    pub update: ObjectUpdate,
+    /// The triggers and events: within each role, in the order of creation.
     pub programs: Vec<Program>,
     /// Name and text of those that are not empty: `schema`, `objects`, `accounts`, `object-grants` and
     /// `restore-source`. They may contain password hashes.
@@ -70,7 +78,7 @@ pub async fn review(
     let of_objects = async {
         // First, so that it notices every change that the review may have missed.
         let fingerprint = Fingerprint::take(migration, inventory).await?;
-        let objects = Objects::read(migration, inventory).await?;
+        let objects = Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse)).await?;
         let accounts = accounts::review(migration, &objects, own_locks).await?;
         Result::Ok((fingerprint, objects, accounts))
     };
@@ -95,6 +103,7 @@ pub async fn review(
         items: vec![schema, objects.item(), accounts, settings, statistics],
         programs: objects.programs(),
         scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
+        update: objects.update,
         irreversible: objects.irreversible,
         fingerprint,
     })

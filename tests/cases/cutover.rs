@@ -6,6 +6,8 @@ mod findings;
 mod fixture;
 #[path = "cutover/objects.rs"]
 mod objects;
+#[path = "cutover/programs.rs"]
+mod programs;
 #[path = "cutover/proof.rs"]
 mod proof;
 #[path = "cutover/reverse.rs"]

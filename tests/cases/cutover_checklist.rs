@@ -11,6 +11,10 @@ mod hostile;
 mod objects;
 #[path = "cutover_checklist/tables.rs"]
 mod tables;
+#[path = "cutover_checklist/triggers.rs"]
+mod triggers;
+#[path = "cutover_checklist/updates.rs"]
+mod updates;
 
 use anyhow::{Context, Result};
 use dm_tests::{MariaDb, MySql, Server, ServerOptions, Version};
@@ -76,4 +80,39 @@ async fn from_mysql_to_tidb() -> Result<()> {
         accounts::tidb_without_tls_needs_another_plugin
     );
     Ok(())
+}
+
+async fn tell_of_views(source: &Server, target: &Server) -> Result<()> {
+    tell!(
+        *source,
+        *target,
+        updates::a_cutover_brings_prepared_views_up_to_date,
+        updates::what_others_have_created_changes_only_after_adoption,
+        updates::a_rollback_repeats_what_has_changed_in_the_target
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_between_mysql_and_mariadb() -> Result<()> {
+    let (mysql, mariadb) = tokio::try_join!(MySql::start(), MariaDb::start())?;
+    for (source, target) in [(&mysql, &mariadb), (&mariadb, &mysql)] {
+        tell_of_views(source, target).await?;
+        tell!(
+            *source,
+            *target,
+            updates::a_cutover_takes_no_privilege_on_a_routine,
+            triggers::what_a_program_names_must_exist,
+            triggers::a_merged_table_gets_equal_triggers_once
+        );
+    }
+    tell!(mariadb, mariadb, updates::a_view_may_call_a_function_that_the_target_has);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn views_from_mysql_to_tidb_and_back() -> Result<()> {
+    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    tell_of_views(&source, &target).await
 }

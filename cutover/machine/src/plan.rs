@@ -91,7 +91,8 @@ pub struct Program {
 /// When and where a [`Program`] is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// A view or routine of the target, which runs only when it is called: before the outage.
+    /// A view or routine of the target, which runs only when it is called: before the outage. The Raft log has such
+    /// programs only from before ADR 109.
     Passive,
     /// A trigger of the target: once replication has ended.
     Trigger,

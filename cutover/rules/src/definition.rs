@@ -78,7 +78,16 @@ impl Definition {
         }
     }
 
-    /// The same as MariaDB's CREATE OR REPLACE.
+    /// This function with IF NOT EXISTS, for MariaDB.
+    #[must_use]
+    pub fn unless_it_exists(&self) -> Self {
+        let tokens = Tokens::in_context(&self.sql, &self.context());
+        let name_idx = tokens.find(0, &["FUNCTION"]).map_or(0, |idx| idx + 1);
+        let (head, rest) = (tokens.slice(0..name_idx), tokens.slice(name_idx..tokens.len()));
+        Self { sql: format!("{head} IF NOT EXISTS {rest}"), ..self.clone() }
+    }
+
+    /// The same as CREATE OR REPLACE, which only MariaDB has for routines.
     #[must_use]
     pub fn to_replacement(&self) -> Self {
         Self { sql: self.sql.replacen("CREATE", "CREATE OR REPLACE", 1), ..self.clone() }

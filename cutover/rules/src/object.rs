@@ -2,12 +2,18 @@
 //!
 //! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
 //!
-//! Replication does not migrate them, so the cutover creates them, and writes a script for those that it cannot.
+//! Replication does not migrate them, so `dmctl prepare` and the cutover create them, and write a script for those that
+//! they cannot.
+
+pub mod baseline;
+pub mod names;
+pub mod shards;
 
 use std::collections::BTreeSet;
 
 use dm_model::{TableName, name::quote_identifier};
 
+use self::names::Name;
 use crate::{
     definition::Definition,
     routes::{Routed, Routes},
@@ -35,6 +41,11 @@ impl Kind {
             Self::Trigger => "TRIGGER",
             Self::Event => "EVENT",
         }
+    }
+
+    /// Whether it runs only when it is used, so that the target can have it while the task replicates.
+    pub fn is_passive(self) -> bool {
+        matches!(self, Self::Function | Self::Procedure | Self::View)
     }
 }
 
@@ -74,6 +85,9 @@ pub struct Creation {
     pub definition: Definition,
     /// Why it cannot be created automatically.
     pub refusal: Option<String>,
+    /// What it names that the task does not migrate, and that keeps its name therefore.
+    pub unrouted: Vec<Name>,
+    /// The migrated objects that it uses, by their names in the target.
     references: BTreeSet<TableName>,
 }
 
@@ -106,7 +120,15 @@ impl Creation {
         let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
         // The target may lack the collation.
         let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
-        Self { object, original, name, definition, refusal, references: routed.references }
+        let (mut references, mut unrouted) = (routed.references, Vec::new());
+        for used in Name::all_in(&original) {
+            match routes.objects.get(&used.resolve(&object.name.schema)) {
+                Some(target) => references.extend([target.clone()]),
+                None => unrouted.push(used),
+            }
+        }
+        references.extend(object.table.as_ref().and_then(|table| routes.objects.get(table)).cloned());
+        Self { object, original, name, definition, refusal, unrouted, references }
     }
 
     /// Kind and name in the target, as in DROP.
@@ -164,6 +186,11 @@ impl Creation {
         self.references.iter().any(|it| *it != self.name && names.contains(it))
     }
 
+    /// Whether its text has this name, in any case.
+    pub fn mentions(&self, name: &str) -> bool {
+        Tokens::in_context(&self.original.sql, &self.original.context()).words().contains(&name.to_lowercase())
+    }
+
     /// What gives a dropped trigger or a disabled event back to its source.
     pub fn in_source(&self) -> Self {
         let mut original = self.original.clone();
@@ -182,7 +209,7 @@ impl Creation {
     }
 }
 
-/// Sorts by dependency, and refuses views that need a refused object. Triggers keep their order.
+/// Sorts by dependency, and refuses whatever needs a refused view or routine. Triggers keep their order.
 pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
     waiting.sort_by_key(|it| it.object.kind);
     let needs = |view: &Creation, other: &Creation| {
@@ -191,11 +218,21 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
     let mut ordered: Vec<Creation> = Vec::new();
     while !waiting.is_empty() {
         let ready_idx = waiting.iter().position(|it| !waiting.iter().any(|other| needs(it, other)));
-        let mut next = waiting.remove(ready_idx.unwrap_or(0));
-        if let Some(refused) = ordered.iter().find(|other| other.refusal.is_some() && needs(&next, other)) {
-            next.refusal = Some(format!("it needs {}", refused.title()));
+        ordered.push(waiting.remove(ready_idx.unwrap_or(0)));
+    }
+    // Programs may use each other in any order, so each refusal is followed to all its users.
+    let mut refused = Vec::from_iter((0..ordered.len()).filter(|idx| ordered[*idx].refusal.is_some()));
+    while let Some(refused_idx) = refused.pop() {
+        if !ordered[refused_idx].object.kind.is_passive() {
+            continue;
         }
-        ordered.push(next);
+        let (name, title) = (ordered[refused_idx].name.clone(), ordered[refused_idx].title());
+        for (idx, user) in ordered.iter_mut().enumerate() {
+            if user.refusal.is_none() && user.needs(&name) {
+                user.refusal = Some(format!("it needs {title}"));
+                refused.push(idx);
+            }
+        }
     }
     ordered
 }

@@ -3,24 +3,12 @@
 //! The order is: create the accounts, because they are the definers; [`ObjectPlan::apply`]; then plan the accounts again
 //! and grant the privileges on single views and routines. MySQL drops those of a routine that is replaced.
 
-use dm_cutover_machine::{
-    checklist::Finding,
-    plan::{Program, Role},
-};
+use dm_cutover_machine::checklist::Finding;
 
 use crate::{
     Inventory, Migration, Result,
-    checklist::{create, objects::Objects},
+    checklist::objects::{Adoption, Objects, Occasion},
 };
-
-/// What DM may do with a view or routine of the target that it has not created.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Adoption {
-    /// It is a finding if it differs from the source's.
-    Refuse,
-    /// `dmctl prepare --adopt`: DM replaces it with the source's, and keeps it up to date from then on.
-    Adopt,
-}
 
 /// The changes that make the target's views and routines equal to the sources'.
 #[derive(Debug, Default)]
@@ -29,7 +17,6 @@ pub struct ObjectPlan {
     pub changes: Vec<String>,
     /// The findings of the item Objects that remain after the changes.
     pub findings: Vec<Finding>,
-    programs: Vec<Program>,
 }
 
 impl ObjectPlan {
@@ -37,12 +24,8 @@ impl ObjectPlan {
     ///
     /// # Errors
     /// A server does not answer.
-    pub async fn preview(migration: &Migration, inventory: &Inventory, _adoption: Adoption) -> Result<Self> {
-        let objects = Box::pin(Objects::read(migration, inventory)).await?;
-        let programs = Vec::from_iter(objects.programs().into_iter().filter(|it| it.role == Role::Passive));
-        let mut changes = Vec::from_iter(programs.iter().map(|it| format!("create {}", it.title)));
-        changes.dedup();
-        Ok(Self { changes, findings: objects.item().findings, programs })
+    pub async fn preview(migration: &Migration, inventory: &Inventory, adoption: Adoption) -> Result<Self> {
+        Ok(Self::of(&Box::pin(Objects::read(migration, inventory, Occasion::Preview, adoption)).await?))
     }
 
     /// Plans again, makes the changes with DM's own account, and returns what it has done. It can be repeated.
@@ -50,11 +33,13 @@ impl ObjectPlan {
     /// # Errors
     /// A server refuses a change, or does not answer.
     pub async fn apply(migration: &Migration, inventory: &Inventory, adoption: Adoption) -> Result<Self> {
-        let plan = Self::preview(migration, inventory, adoption).await?;
-        let mut target = migration.connect_target().await?;
-        for program in &plan.programs {
-            create(&mut target, program).await?;
-        }
-        Ok(plan)
+        let objects = Box::pin(Objects::read(migration, inventory, Occasion::Prepare, adoption)).await?;
+        let mut session = migration.connect_target().await?;
+        Box::pin(objects.update.apply(migration, inventory, &mut session)).await?;
+        Ok(Self::of(&objects))
+    }
+
+    fn of(objects: &Objects) -> Self {
+        Self { changes: objects.update.lines(), findings: objects.item().findings }
     }
 }

@@ -1,12 +1,17 @@
 //! The item Objects: the sources' views and stored programs, which replication does not migrate.
 //!
-//! What the target lacks and can take becomes a [`Program`] of the plan. The cutover never replaces an object that the
-//! target has.
+//! Views and routines become an [`ObjectUpdate`], which `dmctl prepare` or the cutover applies while the task replicates.
+//! Triggers and events become the cutover's [`Program`]s. DM replaces or drops only what it has created or adopted, and
+//! in a rollback what has changed since the cutover (ADR 109).
 
+mod dependencies;
 mod functions;
+mod passive;
+mod record;
 mod restoration;
 mod source;
 mod target;
+mod update;
 mod user;
 
 use std::{
@@ -15,30 +20,67 @@ use std::{
 };
 
 use dm_cutover_machine::{
-    checklist::{Finding, Item, Topic},
+    checklist::{Finding, Item, Severity, Topic},
     plan::{Program, Role},
 };
 use dm_cutover_rules::{
-    object::{Creation, Kind, Object},
+    Dialects,
+    object::{Creation, Kind, Object, shards::merge_triggers},
     routes::Routes,
     script::Section,
 };
 use dm_model::{
     TableName,
-    human::{plural, short_list},
+    human::{plural, short_list, short_list_of_clauses},
+    shell_word,
 };
 use dm_mysql::inspector::Inspector;
 
 use crate::{Address, Inventory, Migration, Result};
 
+pub use self::update::ObjectUpdate;
 pub(crate) use self::user::current_user;
-use self::{functions::Functions, restoration::Restoration, source::SourceObjects};
-use crate::checklist::{definitions, dialects, problem::ChecklistProblem, settings::set_globally};
+use self::{
+    dependencies::{Catalog, Dependencies},
+    functions::Functions,
+    passive::Comparison,
+    restoration::Restoration,
+    source::SourceObjects,
+    update::{Change, Verb},
+};
+use crate::checklist::{definitions, is_way_back, problem::ChecklistProblem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
 /// The server's own work for CREATE TRIGGER, as measured on MySQL 8.4; MariaDB 10.11 took 3 ms.
 const TRIGGER_WORK: Duration = Duration::from_millis(5);
+
+const SHARDS_DIFFER: &str = "the shards define it differently";
+const LACKS_DEPENDENCY: &str = "the target lacks a table, column or routine that it uses";
+
+/// What DM may do with a view or routine of the target that it has not created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Adoption {
+    /// It is a finding if it differs from the source's.
+    Refuse,
+    /// `dmctl prepare --adopt`: DM replaces it with the source's, and keeps it up to date from then on.
+    Adopt,
+}
+
+/// Who will apply the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// A cutover or rollback, which must not change any account's privileges.
+    Cutover,
+    /// `dmctl prepare`, before it has created the definers.
+    Preview,
+    Prepare,
+}
+
+/// The target's objects by kind and [`Inventory::key`].
+type InTarget = BTreeMap<(Kind, TableName), Object>;
+/// See [`Dependencies::lacking`].
+type Lacking = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Default)]
 pub(crate) struct Objects {
@@ -47,10 +89,10 @@ pub(crate) struct Objects {
     /// The quoted definers of the objects that the target has or can take.
     pub(crate) definers: BTreeSet<String>,
     pub(crate) irreversible: Vec<String>,
-    /// What the target lacks, in the order of creation.
+    pub(crate) update: ObjectUpdate,
+    /// What the target lacks or has in an outdated version, in the order of creation.
     missing: Vec<Creation>,
     creatable: Vec<Creation>,
-    functions: Functions,
     /// The target's events that are disabled there and enabled in a source, as after a cutover in the other direction.
     disabled_events: Vec<Object>,
     /// Empty if there are several sources, because they have no reverse task.
@@ -69,27 +111,42 @@ struct Existing {
 }
 
 impl Objects {
-    pub(crate) async fn read(migration: &Migration, inventory: &Inventory) -> Result<Self> {
+    pub(crate) async fn read(
+        migration: &Migration,
+        inventory: &Inventory,
+        occasion: Occasion,
+        adoption: Adoption,
+    ) -> Result<Self> {
         let (mut target, address) = (migration.connect_target().await?, migration.target_address());
         let stored = definitions::stored_objects(&mut target).await?;
-        let in_target: BTreeMap<_, _> = stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
+        let in_target: InTarget = stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it.clone())).collect();
         let runs_events = target.is_on("event_scheduler").await?;
         let mut objects = Self { round_trip: round_trip(&mut target).await?, ..Self::default() };
-        let (mut existing, mut events) = (Vec::new(), Vec::new());
+        let mut sources = Vec::new();
         for (source_idx, source) in migration.sources.iter().enumerate() {
-            let read = Box::pin(SourceObjects::read(source_idx, source, inventory)).await?;
-            for creation in read.creations {
-                if creation.object.kind == Kind::Event && creation.object.is_active && read.runs_events != runs_events {
-                    events.push(creation.clone());
-                }
-                let Some(&found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name))) else {
-                    objects.add_missing(creation);
-                    continue;
-                };
-                let definition = definitions::definition(&mut target, found).await?;
-                let differs = creation.differs_from(definition, dialects(&read.facts, target.facts()));
-                existing.push(Existing { creation, found: found.clone(), differs });
-            }
+            sources.push(Box::pin(SourceObjects::read(source_idx, source, inventory)).await?);
+        }
+        let lacking = objects.check_dependencies(&mut target, &address, &stored, &sources, inventory).await?;
+        let baseline = Box::pin(record::read(migration, &mut target)).await?;
+        let Comparison { wanted, current, unmanaged: mut existing, obsolete, mut observed } =
+            Box::pin(Comparison::read(&mut target, &stored, &sources, inventory, &baseline, adoption)).await?;
+        // What only the former source has must not be left out of a later cutover.
+        observed.retain(|entry| entry.source.is_some() || !is_way_back(migration));
+        objects.missing = wanted;
+        for creation in active(&sources, inventory, &in_target) {
+            let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name))) else {
+                objects.add_missing(creation);
+                continue;
+            };
+            // Every server stores the body of a trigger or event as it was written.
+            let differs = creation.differs_from(definitions::definition(&mut target, found).await?, Dialects::Same);
+            existing.push(Existing { creation, found: found.clone(), differs });
+        }
+        let mut events = Vec::new();
+        for read in sources {
+            let is_affected =
+                |it: &Creation| it.object.kind == Kind::Event && it.object.is_active && read.runs_events != runs_events;
+            events.extend(read.creations.iter().filter(|it| is_affected(it)).cloned());
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
             objects.findings.extend(read.hidden);
@@ -98,13 +155,17 @@ impl Objects {
                 objects.restorations = read.restorations;
             }
         }
-        objects.functions = Box::pin(Functions::read(migration, &mut target, &stored, &mut objects.missing)).await?;
+        objects.report_lacking(&lacking, &existing);
+        let functions =
+            Box::pin(Functions::read(migration, &mut target, &stored, &current, &mut objects.missing)).await?;
         objects.missing = target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing)).await?;
-        // The finding about the source's privileges has the fix for these.
-        let is_hidden =
-            |it: &&Creation| objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
-        let readable: Vec<&Creation> = objects.missing.iter().filter(|it| !is_hidden(it)).collect();
-        let (creatable, findings) = Box::pin(target::creatable(migration, &readable)).await?;
+        // Other findings have the fix for these.
+        let is_reported = |it: &Creation| {
+            let is_hidden = objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
+            is_hidden || it.refusal.as_deref() == Some(LACKS_DEPENDENCY)
+        };
+        let readable: Vec<&Creation> = objects.missing.iter().filter(|it| !is_reported(it)).collect();
+        let (creatable, findings) = Box::pin(target::creatable(migration, &readable, &functions, occasion)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
             objects
@@ -115,7 +176,11 @@ impl Objects {
         let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
         objects.irreversible.extend((!lost.is_empty()).then(|| format!("the target would lack {}", titles(lost))));
         objects.creatable = creatable;
-        let possible = objects.missing.iter().filter(|it| it.refusal.is_none()).map(|it| &it.object);
+        if occasion == Occasion::Cutover {
+            objects.spare_grants(migration, &mut target, inventory, &in_target).await?;
+        }
+        objects.update = ObjectUpdate { observed, ..objects.plan_update(&functions, &obsolete, inventory, &in_target) };
+        let possible = objects.missing.iter().filter(|it| it.refusal.is_none()).chain(&current).map(|it| &it.object);
         objects.definers = possible.chain(existing.iter().map(|it| &it.found)).map(Object::quoted_definer).collect();
         if !events.is_empty() && !target.facts().is_tidb {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
@@ -129,39 +194,43 @@ impl Objects {
         let runs = |it: &Object| it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated };
         let (running, idle) = existing.into_iter().partition(|it| runs(&it.found));
         objects.report_running(&address, running);
-        objects.compare_idle(&mut target, &address, inventory, idle).await?;
+        objects.compare_idle(migration, &mut target, inventory, idle).await?;
         Ok(objects)
     }
 
     pub(crate) fn item(&self) -> Item {
-        let count = |kind| self.creatable.iter().filter(|it| it.object.kind == kind).count();
-        let kinds = [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event];
-        let kinds = kinds.into_iter().filter(|kind| count(*kind) > 0);
-        let kinds: Vec<String> = kinds.map(|kind| plural(count(kind), &kind.keyword().to_lowercase())).collect();
-        let mut summary = match self.creatable.len() {
+        let changed = |verb| self.update.changes.iter().filter(move |it| it.verb == verb).map(|it| it.kind);
+        let active = Vec::from_iter(self.creatable.iter().map(|it| it.object.kind).filter(|kind| !kind.is_passive()));
+        let clauses = [
+            ("creates", counted(changed(Verb::Create).chain(active.iter().copied()))),
+            ("replaces", counted(changed(Verb::Replace))),
+            ("drops", counted(changed(Verb::Drop))),
+        ];
+        let clauses = clauses.iter().filter(|(_, objects)| !objects.is_empty());
+        let clauses = Vec::from_iter(clauses.map(|(verb, objects)| format!("{verb} {objects}")));
+        let mut summary = match clauses.len() {
             0 if self.has_hidden => "Not all objects can be read.".to_owned(),
             0 if self.missing.is_empty() => "The target lacks no view, routine, trigger or event.".to_owned(),
             0 => format!("The target lacks {}.", plural(self.missing.len(), "object")),
-            _ => format!("The cutover creates {}.", kinds.join(", ")),
+            _ => format!("The cutover {}.", clauses.join("; it ")),
         };
         if !self.disabled_events.is_empty() {
             summary += &format!(" It enables {}.", plural(self.disabled_events.len(), "event"));
         }
-        if let n_triggers @ 1.. = count(Kind::Trigger) {
+        if let n_triggers @ 1.. = active.iter().filter(|kind| **kind == Kind::Trigger).count() {
             let pause_ms = (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
             summary += &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
         }
         Item::new(Topic::Objects, summary, self.findings.clone())
     }
 
+    /// The triggers and events.
     pub(crate) fn programs(&self) -> Vec<Program> {
-        let passive: Vec<&Creation> = self.creatable.iter().filter(|it| is_passive(it)).collect();
-        let active = self.creatable.iter().filter_map(|it| match it.object.kind {
+        let created = self.creatable.iter().filter_map(|it| match it.object.kind {
             Kind::Function | Kind::Procedure | Kind::View => None,
             Kind::Trigger => Some(program(Role::Trigger, it)),
             Kind::Event => Some(program(Role::Event, it)),
         });
-        let created = self.functions.programs(&passive).into_iter().chain(active);
         let enabled = self.disabled_events.iter().map(|it| Program {
             role: Role::Event,
             title: format!("EVENT {}", it.name),
@@ -219,9 +288,102 @@ impl Objects {
     fn add_missing(&mut self, new: Creation) {
         match self.missing.iter_mut().find(|it| it.object.kind == new.object.kind && it.name == new.name) {
             Some(known) if known.definition.sql == new.definition.sql => {}
-            Some(known) => known.refusal = Some("the shards define it differently".to_owned()),
+            Some(known) => known.refusal = Some(SHARDS_DIFFER.to_owned()),
             None => self.missing.push(new),
         }
+    }
+
+    /// Reports what DM's user cannot look up in the target, and returns what the target lacks.
+    async fn check_dependencies(
+        &mut self,
+        target: &mut Inspector,
+        address: &Address,
+        stored: &[Object],
+        sources: &[SourceObjects],
+        inventory: &Inventory,
+    ) -> Result<Lacking> {
+        if sources.iter().all(|source| source.creations.is_empty()) {
+            return Ok(Lacking::new());
+        }
+        let (mut in_target, mut found) = (Catalog::read(target, stored).await?, Dependencies::default());
+        for creation in sources.iter().flat_map(|source| &source.creations) {
+            in_target.add(creation.object.kind, &creation.name);
+        }
+        for source in sources {
+            let Some(in_source) = &source.catalog else { continue };
+            source.creations.iter().for_each(|creation| found.add(creation, in_source, &in_target, inventory));
+        }
+        if !found.unseen.is_empty() {
+            let problem = ChecklistProblem::UnseenDependencies { names: short_list(&found.unseen) };
+            let grants = in_target.grants.statements(&found.privileges);
+            self.findings.push(problem.with_sql(Severity::NotChecked, address, grants));
+        }
+        Ok(found.lacking)
+    }
+
+    /// Refuses the missing objects that would fail, and reports them with the target's equal ones, which fail, too.
+    fn report_lacking(&mut self, lacking: &Lacking, existing: &[Existing]) {
+        let mut failing = BTreeSet::from_iter(existing.iter().filter(|it| !it.differs).map(|it| it.creation.title()));
+        for creation in &mut self.missing {
+            if creation.refusal.is_none() && lacking.contains_key(&creation.title()) {
+                creation.refusal = Some(LACKS_DEPENDENCY.to_owned());
+                failing.insert(creation.title());
+            }
+        }
+        let uses = lacking.iter().filter(|(title, _)| failing.contains(*title));
+        let uses = Vec::from_iter(uses.map(|(title, names)| format!("{}, which {title} uses", short_list(names))));
+        if !uses.is_empty() {
+            let problem = ChecklistProblem::LackingDependencies { uses: short_list_of_clauses(&uses) };
+            self.findings.push(problem.blocks([]).about(&uses));
+        }
+    }
+
+    /// Leaves the routines to `dmctl prepare` whose replacement would take privileges from accounts.
+    async fn spare_grants(
+        &mut self,
+        migration: &Migration,
+        target: &mut Inspector,
+        inventory: &Inventory,
+        in_target: &InTarget,
+    ) -> Result<()> {
+        let is_replaced = |it: &Creation| {
+            matches!(it.object.kind, Kind::Function | Kind::Procedure)
+                && in_target.contains_key(&(it.object.kind, inventory.key(&it.name)))
+        };
+        if !self.creatable.iter().any(is_replaced) {
+            return Ok(());
+        }
+        let granted = target::granted_routines(target).await?;
+        let is_granted =
+            |name: &TableName| granted.contains(&TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()));
+        let (spared, others): (Vec<Creation>, Vec<Creation>) =
+            std::mem::take(&mut self.creatable).into_iter().partition(|it| is_replaced(it) && is_granted(&it.name));
+        self.creatable = others;
+        if !spared.is_empty() {
+            let command = format!("dmctl prepare {}", shell_word(migration.task.as_str()));
+            self.findings.push(
+                ChecklistProblem::GrantedRoutines { objects: titles(&spared) }
+                    .blocks([command])
+                    .about(spared.iter().map(Creation::title)),
+            );
+        }
+        Ok(())
+    }
+
+    /// Drops come first, because a new object may differ from an `obsolete` one only in the case of its name.
+    fn plan_update(
+        &self,
+        functions: &Functions,
+        obsolete: &[Object],
+        inventory: &Inventory,
+        in_target: &InTarget,
+    ) -> ObjectUpdate {
+        let passive = self.creatable.iter().filter(|it| is_passive(it));
+        let passive = Vec::from_iter(passive.map(|it| (it, in_target.get(&(it.object.kind, inventory.key(&it.name))))));
+        let (mut changes, mut steps): (Vec<_>, Vec<_>) = obsolete.iter().map(Change::dropping).unzip();
+        changes.extend(passive.iter().map(|&(creation, found)| Change::to(creation, found)));
+        steps.extend(functions.steps(&passive));
+        ObjectUpdate { changes, steps, observed: Vec::new() }
     }
 
     fn report_running(&mut self, address: &Address, running: Vec<Existing>) {
@@ -240,8 +402,8 @@ impl Objects {
     /// Another definition is the operator's adaptation if the target cannot take the source's, and stale otherwise.
     async fn compare_idle(
         &mut self,
+        migration: &Migration,
         target: &mut Inspector,
-        address: &Address,
         inventory: &Inventory,
         idle: Vec<Existing>,
     ) -> Result<()> {
@@ -255,13 +417,54 @@ impl Objects {
                 self.disabled_events.push(found);
             }
         }
+        let (foreign, stale): (Vec<Creation>, Vec<Creation>) = stale.into_iter().partition(is_passive);
+        if !foreign.is_empty() {
+            let command = format!("dmctl prepare {} --adopt", shell_word(migration.task.as_str()));
+            self.findings.push(
+                ChecklistProblem::Unmanaged { objects: titles(&foreign) }
+                    .blocks([command])
+                    .about(foreign.iter().map(Creation::title)),
+            );
+        }
         if !stale.is_empty() {
             let commands: BTreeSet<String> = stale.iter().map(|it| it.drop_sql() + ";").collect();
-            self.findings
-                .push(ChecklistProblem::OtherDefinition { objects: titles(&stale) }.blocks_until(address, commands));
+            self.findings.push(
+                ChecklistProblem::OtherDefinition { objects: titles(&stale) }
+                    .blocks_until(&migration.target_address(), commands),
+            );
         }
         Ok(())
     }
+}
+
+/// The sources' triggers and events. A merged table gets the triggers of only one shard.
+fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget) -> Vec<Creation> {
+    let mut by_table: BTreeMap<(usize, &TableName), Vec<Creation>> = BTreeMap::new();
+    let mut all = Vec::new();
+    for (source_idx, source) in sources.iter().enumerate() {
+        for creation in source.creations.iter().filter(|it| !is_passive(it)) {
+            match &creation.object.table {
+                Some(table) => by_table.entry((source_idx, table)).or_default().push(creation.clone()),
+                None => all.push(creation.clone()),
+            }
+        }
+    }
+    let is_in_target = |trigger: &Creation| in_target.contains_key(&(Kind::Trigger, inventory.key(&trigger.name)));
+    for table in inventory.tables.values() {
+        let shards = table.shards.iter().map(|shard| by_table.remove(&(shard.source_idx, &shard.name)));
+        all.extend(merge_triggers(shards.map(Option::unwrap_or_default).collect(), is_in_target));
+    }
+    // The triggers of tables that are newer than the inventory.
+    all.extend(by_table.into_values().flatten());
+    all
+}
+
+/// Such as "2 views, 1 trigger".
+fn counted(kinds: impl Iterator<Item = Kind>) -> String {
+    let all = Vec::from_iter(kinds);
+    let counts = [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event]
+        .map(|kind| (all.iter().filter(|other| **other == kind).count(), kind.keyword().to_lowercase()));
+    Vec::from_iter(counts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| plural(*count, noun))).join(", ")
 }
 
 /// The shortest of a few.
@@ -281,7 +484,7 @@ fn program(role: Role, creation: &Creation) -> Program {
 }
 
 fn is_passive(creation: &Creation) -> bool {
-    matches!(creation.object.kind, Kind::Function | Kind::Procedure | Kind::View)
+    creation.object.kind.is_passive()
 }
 
 fn titles<'a>(objects: impl IntoIterator<Item = &'a Creation>) -> String {

@@ -40,6 +40,18 @@ pub(crate) enum ChecklistProblem {
     RunsTwice { objects: String },
     #[error("the target has another definition of {objects}")]
     OtherDefinition { objects: String },
+    #[error("the target has another definition of {objects}, which DM has not put there")]
+    Unmanaged { objects: String },
+    #[error("the source has a newer definition of {objects}, and replacing a routine removes the privileges on it")]
+    GrantedRoutines { objects: String },
+    #[error("the target lacks {uses}")]
+    LackingDependencies { uses: String },
+    #[error("DM's user cannot determine whether the target has {names}, which views or stored programs use")]
+    UnseenDependencies { names: String },
+    #[error("event {event} did not run at {due}, because it was disabled during the outage")]
+    MissedEvent { event: TableName, due: String },
+    #[error("cannot determine whether an event of {side} was due during the outage: {reason}")]
+    UnknownSchedules { side: Side, reason: String },
     #[error("cannot create {title}: {reason}")]
     NotCreated { title: String, reason: String },
     #[error("{side} has changed since the checklist was made: {objects}")]
@@ -147,6 +159,26 @@ impl Coded for ChecklistProblem {
                 61552,
                 "Drop them in the target, and the cutover creates the source's. To keep them, accept this finding; a disabled event then stays disabled.",
             ),
+            Self::Unmanaged { .. } => (
+                62103,
+                "Let DM replace them with the source's, unless they belong to another application. To keep them, accept this finding.",
+            ),
+            Self::GrantedRoutines { .. } => {
+                (62104, "Run `dmctl prepare`, which replaces the routines and grants the privileges again.")
+            }
+            Self::LackingDependencies { .. } => (
+                62101,
+                "Create what is missing in the target, or let the task migrate it. If you accept this finding, DM does not create the objects that use it.",
+            ),
+            Self::UnseenDependencies { .. } => {
+                (62102, "Grant the privileges in the target, or check the names yourself.")
+            }
+            Self::MissedEvent { .. } => {
+                (62105, "If this run must not be skipped, execute the event's statements once on the primary.")
+            }
+            Self::UnknownSchedules { .. } => {
+                (62106, "Compare the schedules in `information_schema.events` with the time of the outage.")
+            }
             Self::NotCreated { .. } => (61553, "Remove the cause, and repeat the command."),
             Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
             Self::MissingAccess { .. } => (

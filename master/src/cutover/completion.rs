@@ -27,6 +27,7 @@ use crate::api;
 /// The names of the record's files that are no scripts.
 pub(super) const VALIDATION: &str = "validation";
 pub(super) const WAY_BACK: &str = "way-back";
+const EVENTS: &str = "events";
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `target`: the fenced session of the handover, if this leader still has it.
@@ -57,6 +58,11 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
+    }
+    // Only once: the events run in the target from now on, and the former source does not record that.
+    if cutover.programs.iter().any(|it| it.role == Role::Event) && !cutover.files.contains_key(EVENTS) {
+        run.report_missed_events(cutover).await?;
+        run.store(EVENTS, "started").await?;
     }
     migration.say("the task to stop");
     run.stop_task(&migration.task, &reverse_source_id(record.opposite.as_str())).await?;

@@ -3,7 +3,7 @@
 use dm_config::TaskConfig;
 use dm_cutover::{
     Inventory, Migration, Result,
-    checklist::{self, Fingerprint},
+    checklist::{self, Fingerprint, ObjectUpdate},
     proof::{self, Data, Effort, TaskStatus},
     reverse, write_block,
 };
@@ -30,6 +30,7 @@ pub(super) struct Evaluation {
     pub(super) scripts: Vec<(String, String)>,
     pub(super) plan: Plan,
     pub(super) programs: Vec<Program>,
+    pub(super) update: ObjectUpdate,
     pub(super) inventory: Inventory,
     pub(super) fingerprint: Fingerprint,
 }
@@ -119,6 +120,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
             reverse: way_back.task,
         },
         programs: review.programs,
+        update: review.update,
         inventory,
         fingerprint: review.fingerprint,
     })

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover::{
     Inventory, Result,
-    checklist::{self, Fingerprint},
+    checklist::{self, Fingerprint, ObjectUpdate},
     proof::{self, Drain, Effort},
     reverse,
     write_block::{self, Watch},
@@ -37,6 +37,7 @@ const MAX_STORED_BYTES: usize = 32 << 20;
 pub(super) struct Checked {
     inventory: Inventory,
     fingerprint: Fingerprint,
+    update: ObjectUpdate,
 }
 
 /// Everything that the outage needs, ready before it begins.
@@ -72,7 +73,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     if only_data_remains(&evaluation.checklist) {
         evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Compare).await?)).await?;
     }
-    let Evaluation { checklist, scripts, plan, programs, inventory, fingerprint, tables: _ } = evaluation;
+    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables: _ } = evaluation;
     let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
     if n_bytes > MAX_STORED_BYTES {
         return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
@@ -87,14 +88,17 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         let part = std::iter::from_fn(has_room).collect();
         run.propose(Event::Programs(part)).await?;
     }
-    Ok((Checked { inventory, fingerprint }, Event::Checked { checklist: checklist.abridged(Audience::Log), plan }))
+    Ok((
+        Checked { inventory, fingerprint, update },
+        Event::Checked { checklist: checklist.abridged(Audience::Log), plan },
+    ))
 }
 
 pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Checked) -> Result<Prepared> {
     let migration = &run.migration;
     Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
     let mut target = session::target(run).await?;
-    create_all(run, &mut target, &record.cutover, Role::Passive).await?;
+    Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
     migration.say("the proxies to connect to the target");
     let proxies = Box::pin(proxies::prepare(run)).await?;
     let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
@@ -145,7 +149,8 @@ impl Prepared {
     }
 
     pub(super) async fn drain(&mut self, run: &Run<'_>) -> Result<()> {
-        let (migration, status, Checked { inventory, fingerprint }) = (&run.migration, status(run), &mut self.checked);
+        let (migration, status, Checked { inventory, fingerprint, .. }) =
+            (&run.migration, status(run), &mut self.checked);
         let drained = Box::pin(self.drain.run(migration, inventory, &status, &self.ends, &mut self.target));
         tokio::try_join!(drained, Box::pin(fingerprint.verify(migration))).map(drop)
     }

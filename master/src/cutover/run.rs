@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
-use dm_cutover::{Failure, Migration, Result};
-use dm_cutover_machine::{Cutover, Event, Options, Secret};
+use dm_cutover::{Failure, Migration, Result, checklist};
+use dm_cutover_machine::{Cutover, Event, Options, Secret, Step};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{
@@ -96,6 +96,14 @@ impl Run<'_> {
     /// Commits an entry that changes nothing. Afterwards every earlier proposal is decided, and this master still led.
     pub(super) async fn confirm_leadership(&self) -> Result<()> {
         self.propose(Event::Found(Vec::new())).await
+    }
+
+    /// Reports the events that were due between the write block and now. They must be enabled again, on either side.
+    pub(super) async fn report_missed_events(&self, cutover: &Cutover) -> Result<()> {
+        let Some(blocked_at) = cutover.entered_at(Step::Block) else { return Ok(()) };
+        self.migration.say("the schedules of the source's events");
+        let findings = Box::pin(checklist::missed_events(&self.migration, cutover, blocked_at)).await;
+        if findings.is_empty() { Ok(()) } else { self.propose(Event::Found(findings)).await }
     }
 
     /// Stores a file in the record, or replaces it.

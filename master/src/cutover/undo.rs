@@ -58,6 +58,9 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
     if cutover.has_entered(Step::HandOver) {
         api::task::set_stage(run.leading, &run.subtasks(&cutover.plan.running), DesiredStage::Running).await?;
     }
+    if cutover.commit_point.is_none() {
+        run.report_missed_events(cutover).await?;
+    }
     Ok(())
 }
 

@@ -47,9 +47,8 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
         Ok(Some(()))
     })
     .await?;
-    let objects = "SELECT (SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved') + \
-                   (SELECT COUNT(*) FROM information_schema.views WHERE table_schema = 'moved')";
-    ensure!(env.target.number(objects).await? == 0);
+    let triggers = "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved'";
+    ensure!(env.target.number(triggers).await? == 0);
     converges(env).await
 }
 

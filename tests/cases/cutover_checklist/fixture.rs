@@ -32,7 +32,7 @@ impl<'a> Shop<'a> {
     pub(crate) async fn copy(source: &'a Server, target: &'a Server) -> Result<Self> {
         for (server, name) in [(source, "shop"), (target, "moved")] {
             let database = format!(
-                "DROP USER IF EXISTS app, lean, owner; DROP DATABASE IF EXISTS {name}; \
+                "DROP USER IF EXISTS app, lean, owner; DROP DATABASE IF EXISTS {name}; DROP DATABASE IF EXISTS dm_meta; \
                  CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; USE {name}"
             );
             server.execute_as_root(&[&[database.as_str()][..], &TABLES].concat()).await?;
@@ -64,10 +64,12 @@ impl<'a> Shop<'a> {
         Ok(item(&review, topic).clone())
     }
 
-    /// Creates the programs that a cutover creates in the target, each twice.
+    /// Creates what a cutover creates in the target, and each trigger and event twice.
     pub(crate) async fn create_programs(&self, user: &str, review: &Review) -> Result<()> {
-        let mut session = self.migration(user)?.connect_target().await?;
-        for role in [Role::Passive, Role::Trigger, Role::Event] {
+        let migration = self.migration(user)?;
+        update(&migration, review).await?;
+        let mut session = migration.connect_target().await?;
+        for role in [Role::Trigger, Role::Event] {
             for program in review.programs.iter().filter(|it| it.role == role).flat_map(|it| [it, it]) {
                 ok(checklist::create(&mut session, program).await)?;
             }
@@ -103,6 +105,12 @@ pub(crate) fn migration(
 pub(crate) async fn review(migration: &Migration) -> Result<Review> {
     let inventory = ok(Inventory::read(migration).await)?;
     ok(Box::pin(checklist::review(migration, &inventory, &[], &|_| false)).await)
+}
+
+/// Changes the target's views and routines as a cutover does.
+pub(crate) async fn update(migration: &Migration, review: &Review) -> Result<()> {
+    let (inventory, mut session) = (ok(Inventory::read(migration).await)?, migration.connect_target().await?);
+    ok(Box::pin(review.update.apply(migration, &inventory, &mut session)).await)
 }
 
 pub(crate) fn item(review: &Review, topic: Topic) -> &Item {

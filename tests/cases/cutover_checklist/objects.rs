@@ -83,12 +83,18 @@ pub(crate) async fn what_the_target_has_already_is_examined(shop: &Shop<'_>) -> 
     shop.create_programs("dm", &shop.review().await?).await?;
     // Each server prints the views and routines in its own way, which is no difference.
     shop.fix(Topic::Objects, &[61551]).await?;
+    // The meta schema is lost, so only the printed texts can be compared.
+    shop.target.execute(&["DROP DATABASE dm_meta"]).await?;
+    shop.expect(Topic::Objects, &[]).await?;
     shop.target.execute(&["CREATE OR REPLACE VIEW moved.a_count AS SELECT 7 AS n"]).await?;
-    shop.fix(Topic::Objects, &[61552]).await?;
+    shop.expect(Topic::Objects, &[62103]).await?;
+    shop.target.execute(&["DROP VIEW moved.a_count"]).await?;
     shop.create_programs("dm", &shop.review().await?).await?;
     ensure!(shop.target.number("SELECT n FROM moved.a_count").await? == 0);
     ensure!(shop.target.text("SELECT status FROM information_schema.events").await? == "ENABLED");
-    Ok(())
+    shop.fix(Topic::Objects, &[61551]).await?;
+    shop.target.execute(&["ALTER EVENT moved.nightly DO DO 2"]).await?;
+    shop.fix(Topic::Objects, &[61552]).await.map(drop)
 }
 
 pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<()> {

@@ -10,7 +10,7 @@ use dm_cutover_rules::{
 use dm_model::{TableName, privilege::Missing};
 use dm_mysql::ServerFacts;
 
-use super::{Restoration, user::User};
+use super::{Restoration, dependencies::Catalog, user::User};
 use crate::{
     Inventory, Result, Source,
     checklist::{definitions, problem::ChecklistProblem},
@@ -21,6 +21,10 @@ pub(super) struct SourceObjects {
     /// Triggers are in firing order.
     pub(super) creations: Vec<Creation>,
     pub(super) routes: Routes,
+    /// All views and stored programs of the server, whether or not the task migrates them.
+    pub(super) listed: BTreeSet<(Kind, TableName)>,
+    /// `None` if the task migrates none.
+    pub(super) catalog: Option<Catalog>,
     /// One for each trigger and enabled event.
     pub(super) restorations: Vec<Restoration>,
     /// That DM's user may not see everything.
@@ -34,8 +38,9 @@ impl SourceObjects {
     pub(super) async fn read(source_idx: usize, source: &Source, inventory: &Inventory) -> Result<Self> {
         let mut server = source.connect().await?;
         let user = User::read(&mut server).await?;
-        let mut listed = definitions::stored_objects(&mut server).await?;
-        listed.retain(|object| is_migrated(source, object));
+        let stored = definitions::stored_objects(&mut server).await?;
+        let listed = Vec::from_iter(stored.iter().filter(|object| is_migrated(source, object)).cloned());
+        let catalog = if listed.is_empty() { None } else { Some(Catalog::read(&mut server, &stored).await?) };
         let routes = routes(source_idx, source, inventory, &listed);
         let (mut kinds, mut needs, mut irreversible) = (BTreeSet::new(), Missing::default(), Vec::new());
         for schema in routes.databases.keys() {
@@ -80,7 +85,18 @@ impl SourceObjects {
             restorations.push(Restoration::check(&mut server, creation).await?);
         }
         irreversible.extend(restorations.iter().filter_map(Restoration::obstacle));
-        Ok(Self { facts: server.facts().clone(), creations, routes, restorations, hidden, irreversible, runs_events })
+        let listed = stored.into_iter().map(|object| (object.kind, object.name)).collect();
+        Ok(Self {
+            facts: server.facts().clone(),
+            creations,
+            routes,
+            listed,
+            catalog,
+            restorations,
+            hidden,
+            irreversible,
+            runs_events,
+        })
     }
 }
 

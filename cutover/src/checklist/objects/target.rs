@@ -5,20 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_cutover_machine::checklist::Finding;
 use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
 use dm_model::{
-    TableName,
+    Product, TableName,
     human::{short_list, short_list_of_clauses},
+    name::quote_identifier,
     privilege::Missing,
 };
 use dm_mysql::inspector::Inspector;
 
-use super::{is_passive, titles, user::User};
+use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
 use crate::{
     Inventory, Migration, Result,
     checklist::{definitions, problem::ChecklistProblem, script_command, settings::set_globally},
 };
 
-/// The errors for a table or function that does not exist.
-const UNKNOWN_OBJECT: [u16; 3] = [1146, 1305, 1630];
+/// The errors for a table, column or function that does not exist, for other parameters, and for an invalid view.
+const UNKNOWN_OBJECT: [u16; 6] = [1054, 1146, 1305, 1318, INVALID_VIEW, 1630];
+/// MariaDB also answers with it if DM's user may not call a function of another view.
+const INVALID_VIEW: u16 = 1356;
 
 /// Has the target parse each definition, and sorts them for creation. Changes the session's `sql_mode`.
 pub(super) async fn with_refusals(
@@ -37,9 +40,11 @@ pub(super) async fn with_refusals(
             Some("TiDB has no stored programs".to_owned())
         } else {
             let objection = definitions::check_object(target, &creation.name.schema, &creation.definition).await?;
-            // An "unknown object" error is expected if the object depends on another that is yet to be created.
+            // An "unknown object" error is expected if the object depends on another that is yet to be created or replaced.
             let is_early = creation.needs_any(&names);
-            let objection = objection.filter(|(number, _)| !(is_early && UNKNOWN_OBJECT.contains(number)));
+            let lacks_execute = |number: u16| number == INVALID_VIEW && target.facts().product() == Product::MariaDb;
+            let is_expected = |number: u16| (is_early && UNKNOWN_OBJECT.contains(&number)) || lacks_execute(number);
+            let objection = objection.filter(|(number, _)| !is_expected(*number));
             objection.map(|(number, message)| format!("the target answers with error {number}: {message}"))
         };
     }
@@ -52,11 +57,14 @@ pub(super) fn names(objects: &[Creation]) -> BTreeSet<TableName> {
 }
 
 /// Those of the `missing` objects that the cutover can create now, and findings for the others.
-pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
+pub(super) async fn creatable(
+    migration: &Migration,
+    missing: &[&Creation],
+    functions: &Functions,
+    occasion: Occasion,
+) -> Result<(Vec<Creation>, Vec<Finding>)> {
     let mut target = migration.connect_target().await?;
     let user = User::read(&mut target).await?;
-    let functions: Vec<&TableName> =
-        missing.iter().filter(|it| it.object.kind == Kind::Function).map(|it| &it.name).collect();
     let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
     let [mut orphaned, mut denied, mut untrusted] = [const { Vec::new() }; 3];
     let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Missing::default());
@@ -67,10 +75,10 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         }
         let (definer, mut lacking) = (&creation.object.definer, user.to_create(creation));
         if creation.object.kind == Kind::View {
-            functions.iter().filter(|it| creation.needs(it)).for_each(|it| lacking.merge(user.to_call(it)));
+            lacking.merge(functions.privileges(&user, creation));
         }
         let obstacles = [
-            (&mut orphaned, user.is_orphan(definer)),
+            (&mut orphaned, occasion != Occasion::Preview && user.is_orphan(definer)),
             (&mut denied, !lacking.is_empty()),
             (&mut untrusted, user.distrusts_programs && creation.needs_trust()),
         ];
@@ -88,10 +96,11 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
     }
     let mut findings = Vec::new();
     if !refused.is_empty() {
+        let all = Vec::from_iter(refused.values().flatten().map(|creation| creation.title()));
         let objects = short_list_of_clauses(
             refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))),
         );
-        findings.push(ChecklistProblem::Refused { objects }.blocks([]));
+        findings.push(ChecklistProblem::Refused { objects }.blocks([]).about(all));
     }
     if !orphaned.is_empty() {
         let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
@@ -113,4 +122,20 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
         );
     }
     Ok((creatable, findings))
+}
+
+/// The routines on which accounts other than DM's have privileges that a replacement would remove. MySQL can replace a
+/// routine only by dropping it. The names are in lower case.
+pub(super) async fn granted_routines(target: &mut Inspector) -> Result<BTreeSet<TableName>> {
+    if target.facts().product() != Product::MySql || !target.is_on("automatic_sp_privileges").await? {
+        return Ok(BTreeSet::new());
+    }
+    let own = current_user(target).await?;
+    let rows = target.query("SELECT user, host, db, routine_name FROM mysql.procs_priv").await;
+    let mut rows: Vec<(String, String, String, String)> = definitions::unless_denied(rows)?.unwrap_or_default();
+    rows.retain(|(user, host, ..)| format!("{}@{}", quote_identifier(user), quote_identifier(host)) != own);
+    Ok(rows
+        .into_iter()
+        .map(|(.., database, name)| TableName::new(database.to_lowercase(), name.to_lowercase()))
+        .collect())
 }

@@ -3,8 +3,7 @@
 use crate::Reason;
 
 const USE_LOG: &str = "Record a general log, or a slow log with long_query_time = 0, and pass it with --log.";
-const CREATE: &str = "Wait until the copy has created the tables. The cutover's dry run writes a script that creates \
-    the views and routines.";
+const CREATE: &str = "Wait until the copy has created the tables. `dmctl prepare` creates the views and routines.";
 const NOT_SENT: &str = "Not sent to a server";
 const BY_HAND: &str = "Try them in the target yourself.";
 

@@ -1,0 +1,143 @@
+//! Decides which views and routines DM may replace or drop, and which of them are up to date (ADR 109).
+//!
+//! Two servers print the same definition differently, so their texts cannot be compared exactly. DM instead records a
+//! hash of each side's text when the two correspond, and later compares each side with its own hash.
+
+use dm_model::TableName;
+use sha2::{Digest, Sha256};
+
+use super::Kind;
+use crate::definition::Definition;
+
+/// An object of one server at one time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Version {
+    pub name: TableName,
+    /// Empty while DM changes the object: the target may then have any definition, and it is not up to date.
+    pub hash: String,
+}
+
+/// What the two sides had when DM last compared or changed an object. `None`: that side had no such object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    pub kind: Kind,
+    pub source: Option<Version>,
+    pub target: Option<Version>,
+    /// DM has created or adopted the target's object.
+    pub is_managed: bool,
+}
+
+/// How the target's object relates to a source's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// Neither side has changed.
+    Current,
+    /// The target's object is as DM has left it, and the source's has changed.
+    Stale,
+    /// DM has not created the target's object, or somebody has changed it since; or it is missing.
+    Unmanaged,
+}
+
+/// The entries of one task.
+#[derive(Debug, Default)]
+pub struct Baseline {
+    entries: Vec<Entry>,
+}
+
+impl Version {
+    /// The object `name` with this result of SHOW CREATE. It must come from a session without a default database.
+    pub fn of(name: TableName, definition: &Definition) -> Self {
+        Self { name, hash: hex::encode(Sha256::digest(format!("{}\n{}", definition.sql_mode, definition.sql))) }
+    }
+
+    /// The object `name` while DM changes it.
+    pub fn changing(name: TableName) -> Self {
+        Self { name, hash: String::new() }
+    }
+
+    fn covers(&self, found: &Self) -> bool {
+        self.name == found.name && (self.hash.is_empty() || self.hash == found.hash)
+    }
+}
+
+impl Baseline {
+    /// `opposite` are the entries of the task in the other direction. They let a rollback repeat in the former source what
+    /// has changed in the target since the cutover, and nothing else.
+    pub fn new(mut entries: Vec<Entry>, opposite: Vec<Entry>) -> Self {
+        let is_settled = |entry: &Entry| entry.source.iter().chain(&entry.target).all(|side| !side.hash.is_empty());
+        entries.extend(opposite.into_iter().filter(is_settled).map(|Entry { kind, source, target, .. }| Entry {
+            kind,
+            source: target,
+            target: source,
+            is_managed: true,
+        }));
+        Self { entries }
+    }
+
+    /// `target` is `None` if the target lacks the object.
+    pub fn standing(&self, kind: Kind, source: &Version, target: Option<&Version>) -> Standing {
+        let mut managed = self.entries.iter().filter(|entry| entry.kind == kind && entry.is_managed);
+        if managed.any(|entry| entry.source.as_ref() == Some(source) && entry.target.as_ref() == target) {
+            Standing::Current
+        } else if target.is_some_and(|found| self.origin(kind, found).is_some()) {
+            Standing::Stale
+        } else {
+            Standing::Unmanaged
+        }
+    }
+
+    /// The name of the source's object from which the target's stems. `None` unless DM may replace or drop the latter.
+    pub fn origin(&self, kind: Kind, target: &Version) -> Option<&TableName> {
+        let mut entries = self.entries.iter().filter(|entry| {
+            entry.kind == kind && entry.is_managed && entry.target.as_ref().is_some_and(|known| known.covers(target))
+        });
+        entries.find_map(|entry| entry.source.as_ref()).map(|source| &source.name)
+    }
+
+    /// Whether exactly this is recorded.
+    pub fn contains(&self, entry: &Entry) -> bool {
+        self.entries.contains(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(hash: &str) -> Version {
+        Version { name: TableName::new("s", "v"), hash: hash.to_owned() }
+    }
+
+    fn entry(source: Option<&str>, target: &str, is_managed: bool) -> Vec<Entry> {
+        vec![Entry { kind: Kind::View, source: source.map(version), target: Some(version(target)), is_managed }]
+    }
+
+    fn standing(baseline: &Baseline, source: &str, target: Option<&str>) -> Standing {
+        baseline.standing(Kind::View, &version(source), target.map(version).as_ref())
+    }
+
+    #[test]
+    fn only_what_is_as_dm_has_left_it_is_replaced() {
+        let created = Baseline::new(entry(Some("s1"), "t1", true), Vec::new());
+        assert_eq!(standing(&created, "s1", Some("t1")), Standing::Current);
+        assert_eq!(standing(&created, "s2", Some("t1")), Standing::Stale);
+        assert_eq!(standing(&created, "s2", Some("by hand")), Standing::Unmanaged);
+        assert_eq!(standing(&created, "s1", None), Standing::Unmanaged);
+        let found = Baseline::new(entry(Some("s1"), "t1", false), Vec::new());
+        assert_eq!(standing(&found, "s2", Some("t1")), Standing::Unmanaged);
+        let interrupted = Baseline::new(entry(Some(""), "", true), Vec::new());
+        assert_eq!(standing(&interrupted, "s1", Some("a stub")), Standing::Stale);
+    }
+
+    #[test]
+    fn a_rollback_repeats_only_what_has_changed_since_the_cutover() {
+        let adapted = Baseline::new(Vec::new(), entry(Some("s1"), "t1", false));
+        assert_eq!(standing(&adapted, "t1", Some("s1")), Standing::Current);
+        assert_eq!(standing(&adapted, "t2", Some("s1")), Standing::Stale);
+        assert_eq!(standing(&adapted, "t2", Some("s2")), Standing::Unmanaged);
+        let foreign = Baseline::new(Vec::new(), entry(None, "t1", false));
+        assert_eq!(standing(&foreign, "t1", None), Standing::Current);
+        let interrupted = Baseline::new(Vec::new(), entry(Some(""), "", true));
+        assert_eq!(standing(&interrupted, "t1", Some("s1")), Standing::Unmanaged);
+    }
+}
