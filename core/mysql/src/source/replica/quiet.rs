@@ -4,10 +4,15 @@
 //! (`wait_new_events` in `sql/sql_repl.cc`). Killing one dump thread wakes all of them, and the server kills one whenever
 //! a replica connects with the ID of an earlier stream, as every starting subtask does. While subtasks start and
 //! nobody writes, the other streams therefore get no heartbeat, however short their period is.
+//!
+//! That affects all streams of the server at once, so they share their question. Hundreds of logins in each period of
+//! silence would slow down those starts, and so prolong the silence.
 
 use std::time::Duration;
 
+use dm_config::db::DbConfig;
 use dm_model::BinlogPosition;
+use dm_runtime::shared::Answers;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -26,6 +31,9 @@ const ROTATE_EVENT: u8 = 4;
 /// Where a rotate event has the name of the next file. A checksum may follow the name.
 const FILE_FIELD: usize = 27;
 const CHECKSUM_BYTES: usize = 4;
+
+/// The server's ID and the end of its binlog.
+static ENDS: Answers<DbConfig, Option<(u32, BinlogPosition)>> = Answers::new();
 
 /// How far a stream has come, and the server that knows whether there is more.
 #[derive(Debug)]
@@ -73,7 +81,7 @@ impl QuietSource {
             tokio::select! {
                 biased;
                 arrived = packets.readable() => return arrived,
-                is_lost = Box::pin(self.is_lost()) => {
+                is_lost = Box::pin(self.is_lost(silence)) => {
                     if is_lost {
                         return Err(silent(silence));
                     }
@@ -82,20 +90,24 @@ impl QuietSource {
         }
     }
 
-    async fn is_lost(&self) -> bool {
-        let is_at_end = matches!(timeout(ANSWER_LIMIT, self.is_at_end()).await, Ok(Ok(true)));
+    /// It accepts an answer from the last third of the `silence`, which is younger than the stream's last event. A loss
+    /// that only a later event would show is found after the next period.
+    async fn is_lost(&self, silence: Duration) -> bool {
+        let asked = ENDS.get(self.source.config().clone(), silence / 3, self.read_end());
+        let end = timeout(ANSWER_LIMIT, asked).await.ok().and_then(Result::ok);
+        let is_at_end = matches!(end.as_deref(), Some(Some((server_id, end))) if self.is_at(*server_id, end));
         if !is_at_end {
             sleep(DELIVERY).await;
         }
         !is_at_end
     }
 
-    async fn is_at_end(&self) -> Result<bool> {
+    async fn read_end(&self) -> Result<Option<(u32, BinlogPosition)>> {
         let mut conn = self.source.connect().await?;
         let facts = facts(&mut conn).await?;
         let end = schema::binlog_status(&mut conn, &facts).await?;
         let _closed = conn.disconnect().await;
-        Ok(end.is_some_and(|end| self.is_at(facts.server_id, &end.position)))
+        Ok(end.map(|end| (facts.server_id, end.position)))
     }
 }
 
