@@ -23,7 +23,8 @@ pub const QUIET: Millis = Millis(10_000);
 /// A source is moved when a worker has at least this many more than another. With a smaller difference nothing is
 /// gained.
 const GAP: usize = 2;
-/// A source counts as starting for at most this long, so that a server that does not answer cannot stop a drain.
+/// A source counts as starting for at most this long after those before it have begun to run, so that a server that does
+/// not answer cannot stop a drain.
 const START_LIMIT: Millis = Millis(5_000);
 
 #[derive(Debug)]
@@ -39,6 +40,54 @@ struct Inner {
     /// An operator has asked for it. It holds until nothing is left to do.
     now: bool,
     round: Round,
+    arrivals: Arrivals,
+}
+
+/// The sources that were placed, and may not run yet.
+#[derive(Debug, Default)]
+struct Arrivals(BTreeMap<SourceId, Arrival>);
+
+#[derive(Debug, Clone, Copy)]
+struct Arrival {
+    placed_at: Millis,
+    /// When it was placed, or when the latest source before it in its worker's queue began to run.
+    advanced_at: Millis,
+}
+
+impl Arrivals {
+    fn add(&mut self, source: SourceId, at: Millis) {
+        self.0.insert(source, Arrival { placed_at: at, advanced_at: at });
+    }
+
+    fn forget_stuck(&mut self, at: Millis) {
+        self.0.retain(|_, arrival| at.0.saturating_sub(arrival.advanced_at.0) < START_LIMIT.0);
+    }
+
+    /// Returns the sources that are still starting. The time in a queue that advances does not count towards
+    /// [`START_LIMIT`]. Otherwise a slow worker would get further sources faster than it starts them.
+    fn starting<W: PartialEq>(
+        &mut self,
+        at: Millis,
+        is_starting: impl Fn(&SourceId) -> bool,
+        worker_of: impl Fn(&SourceId) -> W,
+    ) -> BTreeSet<SourceId> {
+        self.forget_stuck(at);
+        let mut begun = Vec::new();
+        self.0.retain(|source, arrival| {
+            let is_kept = is_starting(source);
+            if !is_kept {
+                begun.push((worker_of(source), arrival.placed_at));
+            }
+            is_kept
+        });
+        for (source, arrival) in &mut self.0 {
+            let worker = worker_of(source);
+            if begun.iter().any(|(other, placed_at)| *other == worker && placed_at.0 <= arrival.placed_at.0) {
+                arrival.advanced_at = at;
+            }
+        }
+        self.0.keys().cloned().collect()
+    }
 }
 
 /// The sources that were moved to balance loads since the last other change.
@@ -77,6 +126,7 @@ impl Placements {
             reasons: BTreeMap::new(),
             now: false,
             round: Round::default(),
+            arrivals: Arrivals::default(),
         };
         Self { inner: Mutex::new(inner) }
     }
@@ -115,21 +165,20 @@ impl Placements {
         for planned in &plan.moves {
             inner.round.follow(planned);
         }
+        inner.arrivals.forget_stuck(at);
         for (source, reason) in plan.moves.iter().flat_map(|step| step.placed()) {
+            inner.arrivals.add(source.clone(), at);
             inner.reasons.insert(source, (at, reason));
         }
     }
 
     /// The sources that this leader has placed a moment ago, and that have a subtask which has not begun to run.
     pub(crate) fn starting(&self, state: &State, statuses: &Statuses, at: Millis) -> BTreeSet<SourceId> {
-        let inner = self.lock();
-        let recent = inner.reasons.iter().filter(|(_, (since, _))| at.0.saturating_sub(since.0) < START_LIMIT.0);
         let has_begun = |report: &ObservedSubtask| report.stage != Some(Stage::New);
-        recent
-            .map(|(source, _)| source)
-            .filter(|source| state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun)))
-            .cloned()
-            .collect()
+        let is_starting = |source: &SourceId| {
+            state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun))
+        };
+        self.lock().arrivals.starting(at, is_starting, |source| state.worker_of(source).map(|worker| &worker.name))
     }
 
     /// Why a source is where it is, and how long ago it was placed, if this leader has placed it.
@@ -197,6 +246,23 @@ mod tests {
         assert_eq!(balance_after(&begin, Reason::Uneven { most: 9, least: 0 }), Balance::Never);
         assert_eq!(balance_after(&assign, Reason::Drained), Balance::AtGap(GAP));
         assert_eq!(balance_after(&assign, Reason::Drained), Balance::Never, "an operator has moved it back");
+    }
+
+    #[test]
+    fn a_source_counts_as_starting_while_the_queue_before_it_advances() {
+        let mut arrivals = Arrivals::default();
+        // The first letter of a source is its worker.
+        for (source, at) in [("a1", 0), ("a2", 1), ("a3", 2), ("b1", 2), ("a4", 3)] {
+            arrivals.add(SourceId::parse(source).unwrap(), Millis(at));
+        }
+        let mut starting = |at, begun: &str| {
+            let found = arrivals.starting(Millis(at), |id| id.as_str() != begun, |id| id.as_str().chars().next());
+            found.iter().map(SourceId::as_str).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(starting(4_000, "a2"), "a1 a3 a4 b1");
+        assert_eq!(starting(8_000, "a3"), "a4", "a later source has passed a1, and nothing runs on b");
+        assert_eq!(starting(12_999, ""), "a4");
+        assert_eq!(starting(13_000, ""), "");
     }
 
     #[test]
