@@ -6,7 +6,7 @@
 //! the same server. Without GTIDs there is no other way. With GTIDs it is needed, too: after a reset the server assigns
 //! the same GTIDs again, and they look like the old ones as soon as there are as many.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dm_binlog::{Body, Decoder, EventType};
 use dm_config::db::DbConfig;
@@ -33,7 +33,7 @@ const RESET: Code = Code::new(
 static FIRST_TIMES: Answers<(DbConfig, String), UnixMillis> = Answers::new();
 
 /// Compares the stored identity with the source's files. Returns the identity that has to be stored, if it is a new
-/// one.
+/// one. The comparison accepts what another subtask has read since this start has `begun`.
 ///
 /// # Errors
 /// 60033 when the file was created at another time. If the source does not have the file any more, nothing is compared
@@ -42,6 +42,7 @@ pub(crate) async fn check(
     source: &Source,
     resume: &Resume,
     stored: Option<&BinlogFileIdentity>,
+    begun: Instant,
 ) -> Result<Option<BinlogFileIdentity>, Report> {
     let server = &source.facts.server_uuid;
     let is_same_server = resume.source_uuid.is_empty() || resume.source_uuid == *server;
@@ -51,7 +52,7 @@ pub(crate) async fn check(
     let files = source.log_listing().await?;
     let stored = stored.filter(|stored| stored.server == *server);
     if let Some(stored) = stored.filter(|stored| files.all.contains(&stored.file)) {
-        let found = created(source, &files, &stored.file).await?;
+        let found = created(source, &files, &stored.file, begun.elapsed()).await?;
         if found != stored.created {
             return Err(reset(&stored.file, stored.created, found));
         }
@@ -60,19 +61,19 @@ pub(crate) async fn check(
     if !files.all.contains(file) || stored.is_some_and(|stored| stored.file == *file) {
         return Ok(None);
     }
-    let found = created(source, &files, file).await?;
+    let found = created(source, &files, file, Duration::ZERO).await?;
     let identity = BinlogFileIdentity { created: found, file: file.clone(), server: server.clone() };
     info!(file = %identity.file, created = identity.created, "the binlog file's identity is stored");
     Ok(Some(identity))
 }
 
 /// The time at which the source created the file, in Unix seconds.
-async fn created(source: &Source, files: &LogListing, file: &str) -> Result<i64, Report> {
+async fn created(source: &Source, files: &LogListing, file: &str, max_age: Duration) -> Result<i64, Report> {
     // A relay log that is not being written has not noticed a reset.
     let first_time = if files.on_server.iter().any(|name| name == file) {
         let server = source.without_relay();
         let key = (server.connector.config().clone(), file.to_owned());
-        *FIRST_TIMES.get(key, Duration::ZERO, Box::pin(start_time::first_time(&server, file))).await?
+        *FIRST_TIMES.get(key, max_age, Box::pin(start_time::first_time(&server, file))).await?
     } else {
         start_time::first_time(source, file).await?
     };
