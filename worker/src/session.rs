@@ -29,7 +29,7 @@ use dm_runtime::{
 };
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
+    time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +37,7 @@ use tonic::{Streaming, transport::Channel};
 use tracing::{debug, info, warn};
 
 mod newest_leader;
+mod pace;
 
 use dm_subtask::{
     assignment,
@@ -45,7 +46,10 @@ use dm_subtask::{
     status::Board,
 };
 
-use self::newest_leader::{LeaderTerm, Newest};
+use self::{
+    newest_leader::{LeaderTerm, Newest},
+    pace::Pace,
+};
 use crate::{
     metrics::{Operation, ProcessMetrics},
     proxy_certificates::ProxyCertificates,
@@ -59,9 +63,6 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
 /// Messages that wait to be sent. A newer heartbeat replaces an older one, so a few are enough.
 const OUTBOX: usize = 4;
-/// After a heartbeat, news wait this long for each subtask that it has reported. Every heartbeat reports all subtasks,
-/// so one for each change would cost quadratic time in the worker and the leader while hundreds start or end.
-const PAUSE_PER_REPORT: Duration = Duration::from_micros(200);
 /// If another process has the name, this one asks again for this long before it gives up: it may be an earlier process
 /// of this worker whose session has yet to expire.
 const NAME_WAIT_LIMIT: Duration = Duration::from_secs(30);
@@ -473,12 +474,15 @@ impl SessionService {
         shutdown: &Shutdown,
     ) -> SessionStreamEnd {
         let mut seq = 0;
-        let mut beat = interval(Duration::from_millis(500));
+        // Until its first heartbeat, the leader takes a worker for one that accepts sources.
+        let is_staying = !self.acted.is_handing_over() && !self.acted.is_leaving();
+        let share = if is_staying { rand::random() } else { 0.0 };
+        let mut pace = Pace::new(Instant::now(), self.board.cells().len(), share);
+        let mut beat = interval_at(pace.pause_end(), Duration::from_millis(500));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // If the leader does not answer heartbeats for this long, the stream counts as lost.
         let silence_limit = Duration::from_secs(3);
         let mut last_heard = Instant::now();
-        let mut pause_end = Instant::now();
         loop {
             tokio::select! {
                 biased;
@@ -519,9 +523,10 @@ impl SessionService {
                     Ok(None) => { info!("the leader closed the stream"); return SessionStreamEnd::Lost; }
                     Err(status) => { info!(reason = status.message(), "the stream to the leader broke"); return SessionStreamEnd::Lost; }
                 },
-                () = news(&self.board, &self.acted, pause_end) => {
+                () = news(&self.board, &self.acted, pace.pause_end()) => {
                     seq += 1;
-                    pause_end = offer(&outbox, self.heartbeat(seq));
+                    let n_reports = offer(&outbox, self.heartbeat(seq));
+                    pace.on_news(Instant::now(), n_reports);
                 }
                 _ = beat.tick() => {
                     self.self_fence();
@@ -531,7 +536,8 @@ impl SessionService {
                     }
                     seq += 1;
                     dm_subtask::fail_point::pass("report");
-                    pause_end = offer(&outbox, self.heartbeat(seq));
+                    let n_reports = offer(&outbox, self.heartbeat(seq));
+                    pace.on_periodic(Instant::now(), n_reports);
                     dm_subtask::fail_point::pass("reported");
                 }
             }
@@ -593,13 +599,13 @@ async fn news(board: &Board, acted: &AppliedRevision, pause_end: Instant) {
     }
 }
 
-/// Sends a heartbeat if the outbox has room. Returns the end of the pause that follows it.
-fn offer(outbox: &mpsc::Sender<WorkerMessage>, heartbeat: wire::Heartbeat) -> Instant {
-    let pause = PAUSE_PER_REPORT * u32::try_from(heartbeat.subtasks.len()).unwrap_or(u32::MAX);
+/// Sends a heartbeat if the outbox has room. Returns the number of subtasks that it reports.
+fn offer(outbox: &mpsc::Sender<WorkerMessage>, heartbeat: wire::Heartbeat) -> usize {
+    let n_reports = heartbeat.subtasks.len();
     if outbox.try_send(WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }).is_err() {
         debug!("outbox is full, heartbeat left out");
     }
-    Instant::now() + pause
+    n_reports
 }
 
 #[cfg(test)]
