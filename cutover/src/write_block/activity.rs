@@ -20,6 +20,13 @@ pub(crate) const QUIET_POLL: Duration = Duration::from_millis(50);
 /// A transaction that DM does not kill gets this long to end by itself, before it is reported.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 
+/// In TiDB, SHOW PROCESSLIST has only the sessions of one tidb-server.
+const TIDB_SESSIONS: &str = "SELECT id, user, host, db, command, time, state, LEFT(info, 100) \
+     FROM information_schema.cluster_processlist";
+/// The columns of the query of `innodb_trx`. TiDB's own transactions have no user.
+const TIDB_TRANSACTIONS: &str = "SELECT id, session_id, mem_buffer_keys, IF(state = 'LockWaiting', 'LOCK WAIT', '') \
+     FROM information_schema.cluster_tidb_trx WHERE user <> '' AND session_id <> CONNECTION_ID()";
+
 /// All sessions but this one. Without PROCESS, only those of the same user.
 pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<ServerSession>> {
     let own_id = server.facts().connection_id;
@@ -34,7 +41,8 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ser
             statement,
         })
     };
-    Ok(rows(server, "SHOW PROCESSLIST").await?.into_iter().filter_map(session).collect())
+    let sql = if server.facts().is_tidb { TIDB_SESSIONS } else { "SHOW PROCESSLIST" };
+    Ok(rows(server, sql).await?.into_iter().filter_map(session).collect())
 }
 
 /// Whether the session runs a statement. Inside a trigger or routine, the process list may show the definer as its user.
@@ -62,6 +70,9 @@ pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut Serv
 
 /// Empty without PROCESS, which the survey reports.
 pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec<Transaction>> {
+    if server.facts().is_tidb {
+        return listed_transactions(server, TIDB_TRANSACTIONS).await;
+    }
     let Some([_, _, status]) = rows_if_allowed(server, "SHOW ENGINE INNODB STATUS").await?.and_then(|mut it| it.pop())
     else {
         return Ok(Vec::new());
@@ -72,6 +83,10 @@ pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec
     // The status is cut at 1 MB. This table is complete, but is refreshed only after 100 ms without a reader.
     sleep(Duration::from_millis(110)).await;
     let sql = "SELECT trx_id, trx_mysql_thread_id, trx_rows_modified, trx_state FROM information_schema.innodb_trx";
+    listed_transactions(server, sql).await
+}
+
+async fn listed_transactions(server: &mut Inspector, sql: &str) -> dm_mysql::Result<Vec<Transaction>> {
     let transaction = |[id, session, n_rows, state]: [String; 4]| Transaction {
         id,
         is_prepared: session == "0" && n_rows != "0",
@@ -127,6 +142,9 @@ pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Re
 /// Whether it applies transactions that clients commit on another server. False if the user may not read the replica
 /// status; `Inspector::replica_lag` reports that.
 pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Result<bool> {
+    if server.facts().is_tidb {
+        return Ok(false);
+    }
     let sql = replica_status::statement(server.facts());
     let channels: Vec<[String; 64]> = rows_if_allowed(server, sql).await?.unwrap_or_default();
     let is_of_group = |channel: &[String; 64]| channel.iter().any(|it| it.starts_with("group_replication_"));

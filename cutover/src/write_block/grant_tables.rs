@@ -43,7 +43,9 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
     let Some(mut accounts) = accounts(server).await? else { return Ok(None) };
     accounts.sort();
     let mut tables = GrantTables { accounts, ..GrantTables::default() };
-    for sql in LEVELS {
+    // TiDB has no routines, and no table of their privileges.
+    let is_tidb = server.facts().is_tidb;
+    for sql in LEVELS.into_iter().filter(|sql| !(is_tidb && sql.ends_with("procs_priv"))) {
         let Some(found) = rows_if_allowed(server, sql).await? else { return Ok(None) };
         for [user, host, schema, object, flags @ ..] in found.into_iter().map(|row: [String; 7]| row) {
             let (account, level) =

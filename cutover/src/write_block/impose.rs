@@ -189,6 +189,11 @@ impl Imposition<'_> {
     async fn await_quiet(&self, server: &mut Inspector) -> Result<()> {
         let (side, quiet_ms) = (self.source.side(), self.migration.options.quiet_ms);
         let (quiet, start) = (Duration::from_millis(quiet_ms), Instant::now());
+        // TiDB has no binlog in which DM could see a write.
+        if server.facts().is_tidb {
+            sleep(quiet).await;
+            return Ok(());
+        }
         let (mut cursor, mut since) = (Cursor::at_end(self.source, server).await?, start);
         self.migration.say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
         loop {

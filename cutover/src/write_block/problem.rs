@@ -62,6 +62,8 @@ pub(crate) enum BlockProblem {
     Lifted { side: Side, restriction: String },
     #[error("{side} is also the target, so `read_only` would stop the migration")]
     IsTarget { side: Side },
+    #[error("TiDB ignores `read_only`, so the block `server` would stop nobody")]
+    IgnoresReadOnly,
     #[error("the reverse task needs `super_read_only` off, and only that stops {accounts}")]
     Readmitted { accounts: String },
     #[error("{side} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
@@ -153,6 +155,7 @@ impl Coded for BlockProblem {
             Self::Logged { .. } => (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off."),
             Self::Omitted { .. } => (61510, "Add them to `--accounts`, or make sure that no client uses them."),
             Self::Lifted { .. } => (61511, "Pause the tool that manages the server, and repeat the cutover."),
+            Self::IgnoresReadOnly => (62420, "Use `--block accounts`."),
             Self::IsTarget { .. } => (61512, "Use `--block accounts` or `--block external`."),
             Self::Readmitted { .. } => (
                 61513,

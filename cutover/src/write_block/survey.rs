@@ -185,7 +185,7 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
 /// What would fail the block of any kind, and does not pass by itself.
 async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
     let side = || source.side();
-    let no_binlog = Requirement::Binlog.check(server.facts());
+    let no_binlog = Requirement::Binlog.check(server.facts()).filter(|_| !server.facts().is_tidb);
     let mut problems = Vec::from_iter(no_binlog.map(|violation| BlockProblem::Setting { side: side(), violation }));
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));

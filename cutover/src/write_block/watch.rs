@@ -78,14 +78,15 @@ impl Watch {
         }
     }
 
-    /// Each source's server UUID and the end of its binlog. Later looks begin there.
+    /// Each source's server UUID and the end of its binlog. Later looks begin there. TiDB, which a rollback
+    /// blocks, has no binlog and no entry.
     ///
     /// # Errors
     /// A source does not answer, or writes no binlog.
     pub async fn mark(&mut self, migration: &Migration) -> Result<BTreeMap<SourceId, (String, Location)>> {
         migration.say("the end of the sources' binlogs");
         let marks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.mark(source));
-        Ok(try_join_all(marks).await?.into_iter().collect())
+        Ok(try_join_all(marks).await?.into_iter().flatten().collect())
     }
 
     /// Succeeds if `blocks` are in force, no session that passes them uses migrated tables, no transaction that may have
@@ -136,16 +137,19 @@ impl Watch {
 }
 
 impl Post {
-    async fn mark(&mut self, source: &Source) -> Result<(SourceId, (String, Location))> {
+    async fn mark(&mut self, source: &Source) -> Result<Option<(SourceId, (String, Location))>> {
         let mut server = self.take_connection(source).await?;
-        let cursor = self.cursor.insert(Cursor::at_end(source, &mut server).await?);
+        if !server.facts().is_tidb {
+            self.cursor = Some(Cursor::at_end(source, &mut server).await?);
+        }
         self.connection = Some(server);
-        Ok((source.id().clone(), (cursor.server_uuid.clone(), cursor.location.clone())))
+        Ok(self.cursor.as_ref().map(|it| (source.id().clone(), (it.server_uuid.clone(), it.location.clone()))))
     }
 
     async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
         let (side, mut server) = (source.side(), self.take_connection(source).await?);
-        let (Some(cursor), Some(census), Some(block)) = (&mut self.cursor, &self.census, block) else {
+        let is_marked = self.cursor.is_some() || server.facts().is_tidb;
+        let (true, Some(census), Some(block)) = (is_marked, &self.census, block) else {
             return Err(BlockProblem::Lifted { side, restriction: "it was never imposed".to_owned() }.into());
         };
         let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
@@ -170,10 +174,12 @@ impl Post {
             return Err(BlockProblem::Lagging { side, lag }.into());
         }
         // A write stays ahead of the cursor, so that a repeated call fails again.
-        let marked = cursor.location.clone();
-        if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
-            cursor.location = marked;
-            return Err(BlockProblem::Written { side, what, position }.into());
+        if let Some(cursor) = &mut self.cursor {
+            let marked = cursor.location.clone();
+            if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
+                cursor.location = marked;
+                return Err(BlockProblem::Written { side, what, position }.into());
+            }
         }
         self.connection = Some(server);
         Ok(())

@@ -107,6 +107,9 @@ impl<'a> BlockOption<'a> {
         if site.census.is_target && self.block.kind == BlockKind::Server {
             add(BlockProblem::IsTarget { side: side() });
         }
+        if site.user.facts.is_tidb && self.block.kind == BlockKind::Server {
+            add(BlockProblem::IgnoresReadOnly);
+        }
         if !site.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
             add(BlockProblem::NoLocks { side: side(), accounts });
