@@ -180,7 +180,7 @@ fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<Stri
     }
 }
 
-/// Only the operands of `migrate` and `encrypt`, and the commands of `cutover`, get the password of a URL. Anywhere else
+/// Only the operands of `migrate` and `encrypt`, and the traffic commands, get the password of a URL. Anywhere else
 /// the URL is a mistake, and would be repeated in an error or sent to the master.
 fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     // A URL after a space is part of an SQL statement.
@@ -193,6 +193,7 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
         (Some(CtlCommand::Cutover(args)), Some(CtlCommand::Cutover(mut typed))) => {
             std::mem::swap(args.traffic_mut(), typed.traffic_mut());
         }
+        (Some(CtlCommand::Rollback(args)), Some(CtlCommand::Rollback(typed))) => args.traffic = typed.traffic,
         (command, typed @ Some(CtlCommand::Encrypt { .. })) => *command = typed,
         _ => {}
     }

@@ -192,6 +192,8 @@ pub(crate) enum CtlCommand {
     },
     /// Moves the application to the target without losing a write, and starts reverse replication
     Cutover(Box<cutover::CutoverArgs>),
+    /// Moves the application back to the former source, by the best method that is possible now
+    Rollback(Box<cutover::RollbackArgs>),
     /// Prints a shell completion script
     #[command(after_help = "Examples:\n  dmctl completion bash > /etc/bash_completion.d/dmctl")]
     Completion {

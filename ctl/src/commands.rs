@@ -118,6 +118,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::Backup(args) => backup::run(globals, args).await,
         CtlCommand::SupportBundle { output, log_file } => member::support_bundle::run(globals, output, &log_file).await,
         CtlCommand::Cutover(args) => cutover::run(globals, args).await,
+        CtlCommand::Rollback(args) => cutover::roll_back(globals, &args).await,
         CtlCommand::Completion { shell } => Ok(manual::completion(shell)),
         CtlCommand::Man { folder } => manual::man_pages(&folder),
         CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
@@ -168,7 +169,8 @@ async fn suggest_task(globals: &Globals, typed: &str) {
 async fn finished_migrations(globals: &Globals, all: &QueryStatusListResponse, task: Option<&str>) -> String {
     let exists = |name: &str| all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name);
     let Ok(mut client) = connect(globals).await else { return String::new() };
-    let cutovers = cutover::list(&mut client).await.unwrap_or_default();
+    let mut cutovers = cutover::list(&mut client).await.unwrap_or_default();
+    cutovers.dedup_by(|a, b| a.task == b.task);
     let tasks =
         cutovers.iter().map(|it| it.task.as_str()).filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
     tasks.map(|task| format!("\n{}", view::cutover::pointer(&globals.dmctl(), task))).collect()

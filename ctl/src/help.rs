@@ -6,7 +6,10 @@ use clap::Command;
 
 /// The headings of the help, each with the names of its commands. Every visible command is in one group.
 pub const GROUPS: &[(&str, &[&str])] = &[
-    ("Migrate", &["migrate", "query-status", "explain", "throttle", "validation", "check-statements", "cutover"]),
+    (
+        "Migrate",
+        &["migrate", "query-status", "explain", "throttle", "validation", "check-statements", "cutover", "rollback"],
+    ),
     (
         "Manage sources and tasks",
         &["operate-source", "check-task", "start-task", "pause-task", "resume-task", "stop-task", "config"],

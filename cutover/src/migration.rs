@@ -2,7 +2,7 @@
 
 use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
 use dm_cutover_machine::Options;
-use dm_cutover_rules::writes;
+use dm_cutover_rules::{rollback_plan, writes};
 use dm_model::{SourceId, TableName, TaskName};
 use dm_mysql::inspector::Inspector;
 use dm_rules::{
@@ -71,6 +71,11 @@ impl Migration {
     pub fn skips(&self, table: &TableName) -> bool {
         let mut patterns = self.options.skipped.iter().map(|it| Wildcard::compile(it, CaseSensitivity::Insensitive));
         patterns.any(|pattern| pattern.is_ok_and(|it| it.matches(&format!("{}.{}", table.schema, table.table))))
+    }
+
+    /// The dmctl command that has asked for this, with its task, for messages that advise to repeat it.
+    pub fn command(&self) -> String {
+        rollback_plan::command(self.task.as_str(), self.options.rollback.is_some())
     }
 
     pub fn target_address(&self) -> Address {

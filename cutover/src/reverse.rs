@@ -11,7 +11,7 @@ mod problem;
 mod readiness;
 
 pub use self::{
-    advice::{Loss, advice_without_task, possible_loss, target_position},
+    advice::{Loss, changefeed_advice, possible_loss, target_position},
     files::task_file,
-    plan::{WayBack, check_late_start, plan},
+    plan::{WayBack, check_late_start, plan, swap_sides},
 };

@@ -1,6 +1,6 @@
 //! `dmctl cutover`: the leader's shell around the state machine of `dm_cutover_machine`. See docs/verify/cutover.md.
 //!
-//! [`requests`] begins a cutover and records an operator's decisions. [`supervise`] gives each unfinished cutover a
+//! [`requests`] begins a cutover and records an operator's decisions, and [`rollback`] begins a rollback. [`supervise`] gives each unfinished cutover a
 //! [`driver`], which executes the steps of [`handover`], [`completion`] and [`undo`].
 
 mod acceptances;
@@ -12,6 +12,7 @@ mod primaries;
 mod problem;
 pub(crate) mod proxies;
 pub(crate) mod requests;
+pub(crate) mod rollback;
 mod run;
 mod session;
 pub(crate) mod statements;
@@ -35,7 +36,12 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
         loop {
             let leading = leadership.borrow_and_update().clone();
             if let Some(leading) = leading {
-                leading.cancel.run_until_cancelled(drive_all(&context, &leading)).await;
+                tokio::select! {
+                    biased;
+                    () = leading.cancel.cancelled() => {}
+                    () = drive_all(&context, &leading) => {}
+                    never = Box::pin(way_back::watch_targets(&context, &leading)) => match never {},
+                }
             }
             if leadership.changed().await.is_err() {
                 return;

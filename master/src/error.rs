@@ -308,7 +308,7 @@ impl Coded for Error {
             Self::CutOver => master(
                 60969,
                 Level::High,
-                "If the application uses the source again, run `dmctl cutover TASK --abandon` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
+                "If the application uses the source again, run `dmctl rollback TASK --method discard` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
             ),
             Self::NoCutover { .. } => {
                 master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`.")
@@ -334,7 +334,7 @@ impl Coded for Error {
             Self::Circular { .. } => master(
                 60968,
                 Level::Medium,
-                "To change the direction, run `dmctl cutover` on that task. If it is left over, stop it.",
+                "To change the direction, run `dmctl cutover` or `dmctl rollback`. If that task is left over, stop it.",
             ),
             Self::NotReplicating { .. } => Code::new(
                 40056,

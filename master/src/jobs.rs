@@ -4,6 +4,7 @@
 
 use std::{error::Error as _, iter::successors, time::Duration};
 
+use dm_cutover::repair;
 use dm_model::{
     Flavor, SourceId, SubtaskId,
     dump::Summary,
@@ -12,11 +13,11 @@ use dm_model::{
 use dm_precheck::DumpReader;
 use dm_proto::pb::{
     JobRequest,
-    job_request::{CompareIdle, Job, SummarizeDump},
+    job_request::{CompareIdle, Job, Reconcile, SummarizeDump},
     worker_client::WorkerClient,
 };
 use dm_runtime::channel::{ChannelLimits, Dialer};
-use dm_state::Rejection;
+use dm_state::{Rejection, record::SubtaskFiles};
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -64,6 +65,25 @@ pub(crate) async fn compare_idle(context: &Context, id: &SubtaskId) -> Result<Re
     run(context, subtask.config.as_str(), &id.source, Job::CompareIdle(CompareIdle { peer_source_yamls })).await
 }
 
+/// The jobs of a rollback by comparison. `files` are those of the cutover's only subtask, which no longer exists.
+pub(crate) struct Reconciler<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) files: &'a SubtaskFiles,
+}
+
+impl repair::Worker for Reconciler<'_> {
+    async fn reconcile(&self, request: repair::Request) -> dm_cutover::Result<Result<repair::Tally, Report>> {
+        let SubtaskFiles { source, source_file, task_file, .. } = self.files;
+        let request_json = serde_json::to_string(&request).expect("invariant: all keys are strings");
+        let request = JobRequest {
+            task_yaml: task_file.as_str().to_owned(),
+            source_yaml: source_file.as_str().to_owned(),
+            job: Some(Job::Reconcile(Reconcile { request_json })),
+        };
+        Ok(Box::pin(send(self.context, source, request)).await?)
+    }
+}
+
 /// Why a request to a member has failed. The innermost cause distinguishes a dead member from a frozen one.
 pub(crate) fn reason(status: &Status) -> String {
     let cause = successors(status.source(), |&error| error.source()).last();
@@ -78,6 +98,18 @@ async fn run<T: DeserializeOwned>(
 ) -> Result<Result<T, Report>, Error> {
     let state = context.cluster.local();
     let source = state.source(id).ok_or_else(|| dm_config::Error::NoSource { source_id: id.to_string() })?;
+    let request =
+        JobRequest { task_yaml: task_yaml.to_owned(), source_yaml: source.config.as_str().to_owned(), job: Some(job) };
+    send(context, id, request).await
+}
+
+/// Prefers the worker of the source `id`, which need not exist.
+async fn send<T: DeserializeOwned>(
+    context: &Context,
+    id: &SourceId,
+    request: JobRequest,
+) -> Result<Result<T, Report>, Error> {
+    let state = context.cluster.local();
     let worker = state.worker_of(id).or_else(|| state.workers().find(|worker| worker.session.is_some()));
     let worker = worker.ok_or_else(|| unavailable(id, "none is online".to_owned()))?;
     let failed = |why: String| unavailable(id, format!("{} at {}: {why}", worker.name, worker.addr));
@@ -85,8 +117,6 @@ async fn run<T: DeserializeOwned>(
     let dialer = Dialer::new(ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL }, context.worker_tls());
     let channel = dialer.lazy(&worker.addr).map_err(|error| failed(error.to_string()))?;
     let mut client = WorkerClient::new(channel).max_decoding_message_size(MAX_RESULT_BYTES);
-    let request =
-        JobRequest { task_yaml: task_yaml.to_owned(), source_yaml: source.config.as_str().to_owned(), job: Some(job) };
     let response = client.run_job(to_worker(&state, &worker.name, request)).await.map_err(|it| failed(reason(&it)))?;
     serde_json::from_slice(&response.into_inner().result).map_err(|error| failed(error.to_string()))
 }

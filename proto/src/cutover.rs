@@ -63,7 +63,12 @@ impl pb::CutoverStatus {
         UndoCause::parse(&self.cause)
     }
 
-    /// Whether an operator has returned to the source after the commit point.
+    /// Whether this record moves the application back, so that its sources and its target are swapped.
+    pub fn is_rollback(&self) -> bool {
+        !self.rollback.is_empty()
+    }
+
+    /// Whether a rollback with the method `discard` has opened the source after the commit point.
     pub fn is_taken_back(&self) -> bool {
         matches!(self.cause(), Some(UndoCause::Abandoned | UndoCause::FellBack))
     }

@@ -127,13 +127,13 @@ async fn move_repeatedly(
     out: &mut dyn Write,
 ) -> Result<Series> {
     let mut rates = Series::default();
-    for task in ["app", "app-back"].into_iter().cycle().take(n_cutovers) {
+    for verb in ["cutover", "rollback"].into_iter().cycle().take(n_cutovers) {
         sleep(WARM_UP).await;
         let (began, n_before) = (Instant::now(), application.n_commits.get());
-        let report = cut_over(cluster, task, &["--reverse"]).await?;
+        let report = cut_over(cluster, verb, &["--reverse"]).await?;
         let took = began.elapsed();
         rates.push((application.n_commits.get() - n_before) as f64 / took.as_secs_f64());
-        writeln!(out, "  {task}: command {took:.1?}; {}", outage_text(&report))?;
+        writeln!(out, "  {verb}: command {took:.1?}; {}", outage_text(&report))?;
     }
     sleep(WARM_UP).await;
     application.is_stopped.set(true);
@@ -150,10 +150,10 @@ pub(super) fn outage_text(report: &Value) -> String {
     format!("DM reports {downtime} ms ({})", steps.join(", "))
 }
 
-/// The comparison of all tables may take longer than the test harness allows for a command.
-pub(super) async fn cut_over(cluster: &Cluster, task: &str, flags: &[&str]) -> Result<Value> {
+/// `verb` is `cutover` or `rollback`. The comparison of all tables may take longer than the test harness allows for a command.
+pub(super) async fn cut_over(cluster: &Cluster, verb: &str, flags: &[&str]) -> Result<Value> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
-    let words = cluster.dmctl().with_finding_ids(&[&["cutover", task, "--watch", "1ms"], flags].concat()).await?;
+    let words = cluster.dmctl().with_finding_ids(&[&[verb, "app", "--watch", "1ms"], flags].concat()).await?;
     dmctl.args(["--master-addr", &cluster.master_addrs().join(",")]).args(words);
     let output = dmctl.current_dir(cluster.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, output).await.context("wait for dmctl cutover")??;

@@ -1,10 +1,10 @@
-//! The arguments of `cutover`. The comments are what `--help` prints.
+//! The arguments of `cutover` and `rollback`. The comments are what `--help` prints.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
 use clap::{ArgGroup, Args, Subcommand};
 use dm_config::duration::GoDuration;
-use dm_cutover_machine::checklist::FindingId;
+use dm_cutover_machine::{checklist::FindingId, rollback::Method};
 use dm_proto::pb::CutoverOptions;
 use dm_traffic::{Commands, DEFAULT_TIMEOUT, TrafficCommand};
 
@@ -15,17 +15,25 @@ const EXAMPLES: &str = "Examples:
   dmctl cutover shop
   # Move its connections, too
   dmctl cutover shop --pause-command './traffic pause' --switch-command './traffic switch' --resume-command './traffic resume'
-  # Go back
-  dmctl cutover shop-back
   # A task that has the name of a subcommand
   dmctl cutover --dry-run -- status";
+
+const ROLLBACK_EXAMPLES: &str = "Examples:
+  # Show the method, the pause, what can be lost, and the checklist; nothing changes
+  dmctl rollback shop --dry-run
+  # Move the application back to the former source
+  dmctl rollback shop
+  # Open the former source without the target's writes
+  dmctl rollback shop --method discard --yes
+
+A rollback swaps the sides: in the flags above, the source is the server that the application leaves.
+`dmctl cutover status`, `abort`, `continue`, `forget` and `done` also serve a rollback.";
 
 const PROXY: &str = "With dm-proxy";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
-#[command(group(ArgGroup::new("lossy").args(["abandon", "fall_back"])))]
 pub(crate) struct CutoverArgs {
     // Without a verb, the other fields describe a new cutover.
     #[command(subcommand)]
@@ -35,19 +43,33 @@ pub(crate) struct CutoverArgs {
     /// Show the checklist and write the scripts; the application keeps writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// After the commit point: make the source writable, and let the task replicate again
-    #[arg(long, conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
-    pub(crate) abandon: bool,
-    /// After the commit point: make the source writable without the target, which has failed
-    #[arg(long, conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
-    pub(crate) fall_back: bool,
-    /// Confirm that --abandon or --fall-back may lose writes
-    #[arg(long, requires = "lossy", conflicts_with_all = ["dry_run", "OptionFlags", "TrafficFlags"])]
-    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) options: OptionFlags,
     #[command(flatten)]
     traffic: TrafficFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = ROLLBACK_EXAMPLES)]
+pub(crate) struct RollbackArgs {
+    #[command(flatten)]
+    pub(crate) subject: Subject,
+    /// Show the plan and the checklist; the application keeps writing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// How the former source gets the target's writes [default: the first of these that is possible now]
+    #[arg(long, value_parser = Method::ALL.map(Method::as_str))]
+    pub(crate) method: Option<String>,
+    /// Confirm that the method discard may lose writes
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) yes: bool,
+    /// With the method discard, open a former source that an earlier rollback has repaired only in part
+    #[arg(long)]
+    pub(crate) accept_partial_repair: bool,
+    #[command(flatten)]
+    pub(crate) options: OptionFlags,
+    #[command(flatten)]
+    pub(crate) traffic: TrafficFlags,
 }
 
 #[derive(Debug, Subcommand)]
@@ -282,13 +304,9 @@ mod tests {
             "--dry-run abort shop",
             "status shop --block server",
             "continue shop --max-downtime 1s",
-            "shop --abandon --fall-back",
-            "shop --abandon --reverse",
             "shop --reverse --no-reverse",
             "shop --yes",
             "forget shop --yes",
-            "shop --yes --reverse",
-            "shop --yes --switch-command true",
             "status shop --switch-command true",
             "shop --pause-command true",
             "shop --command-timeout 1s",

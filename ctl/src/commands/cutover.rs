@@ -1,4 +1,4 @@
-//! `cutover`: starts a cutover on the leader and follows it, or operates on an existing one.
+//! `cutover` and `rollback`: starts one on the leader and follows it, or operates on an existing one.
 //!
 //! Progress goes to standard error and the report to standard output. The exit code is 0 only if what was asked for has
 //! happened, so a script can continue with `&&`. `result` in the JSON says the same.
@@ -6,6 +6,7 @@
 mod follow;
 mod link;
 mod progress;
+mod rollback;
 mod scripts;
 mod traffic;
 
@@ -35,7 +36,7 @@ use self::{
 use super::{CommandOutput, Reported};
 use crate::{
     app::Globals,
-    args::cutover::{CutoverArgs, Subject, Verb},
+    args::cutover::{CutoverArgs, RollbackArgs, Subject, Verb},
     files, out,
     view::{self, cutover::Page},
 };
@@ -52,11 +53,18 @@ enum Role {
 }
 
 pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result<CommandOutput> {
-    ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
     let commands = args.traffic_mut().to_commands();
-    let Subject { task, script_dir } = args.subject().context("name the task")?;
-    let link = Link::connect(globals, files::task_name(task)?).await?;
-    let outcome = Box::pin(Invocation { globals, args: &args, script_dir, link, commands }.run()).await;
+    let invocation = Invocation::connect(globals, args.subject().context("name the task")?, commands).await?;
+    with_refusal(globals, Box::pin(invocation.run(&args)).await)
+}
+
+pub(super) async fn roll_back(globals: &Globals, args: &RollbackArgs) -> Result<CommandOutput> {
+    let invocation = Invocation::connect(globals, &args.subject, args.traffic.to_commands()).await?;
+    with_refusal(globals, Box::pin(invocation.roll_back(args)).await)
+}
+
+/// Prints a refusal as JSON, too, if that is the output format.
+fn with_refusal(globals: &Globals, outcome: Result<CommandOutput>) -> Result<CommandOutput> {
     if let Err(error) = &outcome
         && error.is::<Refused>()
         && !globals.output.is_table()
@@ -69,19 +77,21 @@ pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result
 
 struct Invocation<'a> {
     globals: &'a Globals,
-    args: &'a CutoverArgs,
     script_dir: &'a Path,
     link: Link<'a>,
     commands: Commands,
 }
 
-impl Invocation<'_> {
-    async fn run(mut self) -> Result<CommandOutput> {
-        let args = self.args;
+impl<'a> Invocation<'a> {
+    async fn connect(globals: &'a Globals, subject: &'a Subject, commands: Commands) -> Result<Self> {
+        ensure!(globals.sources.is_empty(), "cutover and rollback take no -s: all sources of a task move together");
+        let link = Link::connect(globals, files::task_name(&subject.task)?).await?;
+        Ok(Self { globals, script_dir: &subject.script_dir, link, commands })
+    }
+
+    async fn run(mut self, args: &CutoverArgs) -> Result<CommandOutput> {
         let op = match &args.verb {
-            None if args.dry_run => return self.dry_run(args.options.to_options()).await,
-            None if args.abandon => CutoverOp::AbandonCutover,
-            None if args.fall_back => CutoverOp::FallBack,
+            None if args.dry_run => return self.dry_run(args.options.to_options(), None).await,
             None => return self.start(args.options.to_options()).await,
             Some(Verb::Rehearse { options, .. }) => {
                 return self.start(CutoverOptions { rehearse: true, ..options.to_options() }).await;
@@ -97,7 +107,8 @@ impl Invocation<'_> {
             Some(Verb::Reverse(_)) => CutoverOp::AddReverse,
         };
         let last = self.existing().await?;
-        self.operate(op, last).await
+        let command = if let Some(Verb::Done { command, .. }) = &args.verb { command.as_str() } else { "" };
+        self.operate(op, command, last).await
     }
 
     /// The task's last cutover, which the verb needs.
@@ -106,12 +117,13 @@ impl Invocation<'_> {
         last.ok_or_else(|| Refused(format!("task {} has no cutover", self.link.task)).into())
     }
 
-    async fn dry_run(mut self, mut options: CutoverOptions) -> Result<CommandOutput> {
+    /// `rollback`: the method, if it is a rollback that is checked.
+    async fn dry_run(mut self, mut options: CutoverOptions, rollback: Option<&str>) -> Result<CommandOutput> {
         let mut shown = String::new();
         let (task, compare) = (self.link.task.clone(), options.recompare);
         let mut response = loop {
             let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
-            let response = self.link.check(request).await?;
+            let response = self.link.check(request, rollback).await?;
             if response.waiting_for.is_empty() {
                 break response;
             }
@@ -132,14 +144,11 @@ impl Invocation<'_> {
 
     async fn start(mut self, options: CutoverOptions) -> Result<CommandOutput> {
         let previous = self.link.last().await?.map_or(0, |last| last.id);
-        let texts = self.commands.commands.iter();
         let request = StartCutoverRequest {
             task: self.link.task.clone(),
             options: Some(options),
             attended: true,
-            commands: texts
-                .map(|(it, text)| pb::TrafficCommand { name: it.as_str().into(), text: text.clone() })
-                .collect(),
+            commands: self.command_texts(),
         };
         // A Ctrl-C while the request is on its way must abort the cutover that it starts.
         let interrupts = Interrupts::listen()?;
@@ -148,20 +157,20 @@ impl Invocation<'_> {
         self.report(ended, has_succeeded).await
     }
 
-    async fn operate(mut self, op: CutoverOp, mut status: CutoverStatus) -> Result<CommandOutput> {
-        let command = if let Some(Verb::Done { command, .. }) = &self.args.verb { command.as_str() } else { "" };
-        let mut request = OperateCutoverRequest {
+    fn command_texts(&self) -> Vec<pb::TrafficCommand> {
+        let texts = self.commands.commands.iter();
+        texts.map(|(command, text)| pb::TrafficCommand { name: command.as_str().into(), text: text.clone() }).collect()
+    }
+
+    /// `command`: the traffic command that `op` is about, if any.
+    async fn operate(mut self, op: CutoverOp, command: &str, mut status: CutoverStatus) -> Result<CommandOutput> {
+        let request = OperateCutoverRequest {
             task: self.link.task.clone(),
             op: op.into(),
             id: status.id,
             command: command.to_owned(),
             ..Default::default()
         };
-        if matches!(op, CutoverOp::AbandonCutover | CutoverOp::FallBack) {
-            self.link.possible_loss(request.clone()).await?.lines().for_each(say);
-            confirm(self.args.yes)?;
-            request.confirmed = true;
-        }
         // A cutover that needs no decision continues by itself.
         if op != CutoverOp::ContinueCutover || status.needs_decision {
             status = self.link.operate(request).await?.unwrap_or(status);
@@ -176,11 +185,10 @@ impl Invocation<'_> {
             CutoverOp::CommandSucceeded | CutoverOp::CommandFailed | CutoverOp::InvalidCutoverOp => {
                 return self.report(status, |_| true).await;
             }
+            CutoverOp::ContinueCutover if status.is_taken_back() => is_undone,
             CutoverOp::ContinueCutover => has_succeeded,
             CutoverOp::AddReverse => |it| is_finished(it) && !it.reverse_task.is_empty(),
-            CutoverOp::AbortCutover | CutoverOp::AbandonCutover | CutoverOp::FallBack => {
-                |it| it.stage() == CutoverStage::Undone
-            }
+            CutoverOp::AbortCutover => is_undone,
         };
         let ended = follow::run(&self.link, status, Role::Observer, &self.commands, Interrupts::listen()?).await?;
         self.report(ended, is_success).await
@@ -237,6 +245,10 @@ fn is_finished(status: &CutoverStatus) -> bool {
     status.stage() == CutoverStage::Done && !status.superseded
 }
 
+fn is_undone(status: &CutoverStatus) -> bool {
+    status.stage() == CutoverStage::Undone
+}
+
 fn has_succeeded(status: &CutoverStatus) -> bool {
     if status.rehearsal {
         status.stage() == CutoverStage::Undone && status.cause() == Some(UndoCause::Rehearsed)
@@ -248,19 +260,6 @@ fn has_succeeded(status: &CutoverStatus) -> bool {
 /// Whether something has gone wrong after the commit point, such as a write to the former source.
 fn has_lasting_finding(status: &CutoverStatus) -> bool {
     status.cause.is_empty() && status.findings.iter().any(pb::CutoverFinding::blocks)
-}
-
-fn confirm(has_yes: bool) -> Result<()> {
-    if has_yes {
-        return Ok(());
-    }
-    let unchanged = |advice: &str| Refused(format!("nothing was changed{advice}"));
-    ensure!(io::stdin().is_terminal() && io::stderr().is_terminal(), unchanged("; add --yes to accept this"));
-    out::complain("Type yes to accept this: ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    ensure!(answer.trim() == "yes", unchanged(""));
-    Ok(())
 }
 
 #[cfg(test)]

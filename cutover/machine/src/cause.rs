@@ -20,8 +20,8 @@ pub enum Cause {
     ClientGone,
     LeaderChanged,
     Rehearsed,
-    /// After the commit point, an operator discards what was written to the target, and lets the task replicate again.
+    /// After the commit point, a rollback discards what was written to the target, and lets the task replicate again.
     Abandoned,
-    /// After the commit point, an operator returns to the source without the target.
+    /// After the commit point, a rollback opens the source without the target, and the task has ended.
     FellBack,
 }

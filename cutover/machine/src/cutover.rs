@@ -45,6 +45,10 @@ pub struct Cutover {
     /// `None`: the task has no dm-proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<Holds>,
+    /// A rollback of this cutover has entered [`Step::Repair`], so the former source has rows of different times. The
+    /// replicated state sets it, and it outlives that rollback's record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_repair_begun: bool,
 }
 
 /// The positions at which the sources and the target had the same rows.
@@ -107,6 +111,7 @@ impl Cutover {
             outage_ended_at: None,
             findings: Vec::new(),
             holds: None,
+            has_repair_begun: false,
         }
     }
 
@@ -169,7 +174,14 @@ impl Cutover {
             (self.commit_point.is_none() || !self.options.is_rehearsal, "a rehearsal never commits"),
             (self.step.is_none_or(|step| is_undo(step) == self.undo.is_some()), "an undo has a cause"),
             (self.step.is_some() || self.commit_point.is_some() || self.undo.is_some(), "it ends committed or undone"),
-            (self.is_committed() || !self.outstanding.contains(&TrafficCommand::Switch), "the switch follows a commit"),
+            (
+                self.commit_point.is_some() || !self.outstanding.contains(&TrafficCommand::Switch),
+                "the switch follows a commit",
+            ),
+            (
+                !self.compares() || !self.has_entered(Step::Prepare) || self.has_entered(Step::Repair),
+                "a repair is recorded",
+            ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
     }

@@ -73,8 +73,9 @@ impl Cutover {
     /// Whether the leader of `term` waits for an operator, because the cutover has not advanced for [`GRACE_MS`] beyond
     /// its limit.
     pub fn needs_decision(&self, term: u64, now: UnixMillis) -> bool {
-        // These steps take as long as the data requires. Undoing the check changes no server.
-        let is_unbounded = self.step == Some(Step::Check) || (self.step == Some(Step::Prepare) && term == self.term);
+        // These steps take as long as the data requires. Undoing the first two changes no server.
+        let is_unbounded = matches!(self.step, Some(Step::Check | Step::Repair))
+            || (self.step == Some(Step::Prepare) && term == self.term);
         let idle_ms = u64::try_from(now.0.saturating_sub(self.advanced_at.0)).unwrap_or(0);
         !self.is_settled() && !is_unbounded && idle_ms > self.options.max_downtime_ms.saturating_add(GRACE_MS)
     }

@@ -13,6 +13,7 @@ use crate::{
     checklist::{Checklist, Finding},
     options::{Reverse, TrafficCommand},
     plan::{Plan, Program},
+    rollback::Discard,
 };
 
 /// Later findings are only logged.
@@ -56,6 +57,8 @@ pub enum Event {
     /// The first outstanding command has succeeded.
     CommandSucceeded(TrafficCommand),
     Undo(Cause),
+    /// An operator takes the cutover back after its commit point.
+    Discard(Discard),
     /// An operator lets a leader act that has waited for a decision.
     Continue,
     /// An operator asks for the reverse task after the cutover.
@@ -86,6 +89,8 @@ pub enum EventRefusal {
     Unsettled,
     #[error("its reverse task has been started, so the former source has the target's writes")]
     Reversed,
+    #[error("a rollback has repaired only a part of the former source; repeat `dmctl rollback`, which completes that")]
+    PartlyRepaired,
     #[error("its checklist found no way back")]
     Irreversible,
     #[error("its reverse task exists, and going back needs this record; stop that task first")]
@@ -175,6 +180,15 @@ impl Cutover {
             }
             Event::Undo(cause) => {
                 self.check_undo(&cause)?;
+                // Logs before version 8 have this event for a discard, which ran no command.
+                if self.commit_point.is_some() {
+                    self.options.traffic.commands.clear();
+                }
+                self.undo(cause, now);
+            }
+            Event::Discard(Discard { cause, traffic, accepts_partial_repair }) => {
+                self.check_discard(&cause, accepts_partial_repair)?;
+                self.options.traffic = traffic;
                 self.undo(cause, now);
             }
             Event::Continue => self.advanced_at = now,
@@ -203,10 +217,7 @@ impl Cutover {
     /// Only an operator takes back a committed cutover, and only once.
     pub fn check_undo(&self, cause: &Cause) -> Result<(), EventRefusal> {
         match cause {
-            Cause::Abandoned | Cause::FellBack if !self.is_committed() => Err(EventRefusal::NotCommitted),
-            // The task would apply the target's own writes to it again.
-            Cause::Abandoned if self.has_entered(Step::Reverse) => Err(EventRefusal::Reversed),
-            Cause::Abandoned | Cause::FellBack => Ok(()),
+            Cause::Abandoned | Cause::FellBack => self.check_discard(cause, false),
             Cause::NotReady
             | Cause::Failed(_)
             | Cause::TimedOut { .. }
@@ -228,6 +239,7 @@ impl Cutover {
     pub fn check_reverse(&self) -> Result<(), EventRefusal> {
         let rules = [
             (self.is_committed(), EventRefusal::NotCommitted),
+            (!self.has_repair_begun, EventRefusal::PartlyRepaired),
             (!self.has_entered(Step::Reverse), EventRefusal::Reversed),
             (matches!(self.step, None | Some(Step::Watch)), EventRefusal::Unsettled),
             (self.plan.reverse.is_some() && self.target_position().is_some(), EventRefusal::Irreversible),
@@ -256,7 +268,7 @@ impl Cutover {
         }
         if self.commit_point.is_some() && self.holds.is_some() {
             self.enter(Some(Step::Recall), now);
-        } else if self.has_entered(Step::Reverse) {
+        } else if self.has_written_back() {
             self.enter(Some(Step::Restore), now);
         } else if self.has_entered(Step::Block) {
             self.enter(Some(Step::Unblock), now);
@@ -268,7 +280,8 @@ impl Cutover {
     fn complete(&mut self, step: Step, now: UnixMillis) {
         let stop_writes = if self.holds.is_some() { Step::Hold } else { Step::Block };
         let next = match step {
-            Step::Check => Some(Step::Prepare),
+            Step::Check if self.compares() => Some(Step::Repair),
+            Step::Check | Step::Repair => Some(Step::Prepare),
             Step::Prepare => {
                 self.queue(&[TrafficCommand::Pause]);
                 Some(if self.outstanding.is_empty() { stop_writes } else { Step::PauseTraffic })
@@ -284,12 +297,13 @@ impl Cutover {
             }
             Step::Finish => Some(if self.starts_reverse() { Step::Reverse } else { Step::Watch }),
             Step::Reverse => Some(Step::Watch),
-            Step::Recall if self.has_entered(Step::Reverse) => Some(Step::Restore),
+            Step::Recall if self.has_written_back() => Some(Step::Restore),
             Step::Recall | Step::Restore => Some(Step::Unblock),
             Step::Unblock => {
-                // After the commit point the traffic may lead to either side, so it is left to the operator.
-                if self.outage_began_at().is_some() {
-                    self.end_outage(if self.commit_point.is_none() { &[TrafficCommand::Resume] } else { &[] }, now);
+                if self.commit_point.is_some() {
+                    self.end_outage(&[TrafficCommand::Switch, TrafficCommand::Resume], now);
+                } else if self.outage_began_at().is_some() {
+                    self.end_outage(&[TrafficCommand::Resume], now);
                 }
                 (self.has_entered(Step::Prepare) && self.undo != Some(Cause::FellBack)).then_some(Step::Revert)
             }

@@ -37,7 +37,7 @@ impl Cutover {
                 Some(Order::Wait)
             }
             Step::Recall => Some(Order::Close),
-            Step::Check | Step::Finish | Step::Reverse | Step::Watch | Step::Revert => None,
+            Step::Check | Step::Repair | Step::Finish | Step::Reverse | Step::Watch | Step::Revert => None,
         }
     }
 }

@@ -23,6 +23,7 @@ mod event;
 mod holds;
 pub mod options;
 pub mod plan;
+pub mod rollback;
 mod step;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proxy_gate::Policy;
 use serde::{Deserialize, Serialize};
 
-use crate::checklist::FindingId;
+use crate::{checklist::FindingId, rollback::Method};
 
 /// The flags of `dmctl cutover`, with its defaults. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,9 @@ pub struct Options {
     pub traffic: Traffic,
     #[serde(default, skip_serializing_if = "Policy::is_default")]
     pub proxies: Policy,
+    /// The method, if the sides are swapped and this is a rollback. Never [`Method::Discard`], which has no record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Method>,
 }
 
 impl Default for Options {
@@ -57,6 +60,7 @@ impl Default for Options {
             watch_ms: 600_000,
             traffic: Traffic::default(),
             proxies: Policy::default(),
+            rollback: None,
         }
     }
 }

@@ -98,7 +98,7 @@ pub enum Role {
     Trigger,
     /// An event of the target: after the commit point.
     Event,
-    /// A trigger of the source. It is dropped for the reverse task, and created again by a fall-back.
+    /// A trigger of the source. It is dropped for the reverse task or a repair, and created again by a rollback.
     SourceTrigger,
 }
 

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub enum Step {
     /// Evaluates the checklist, and makes the [`Plan`](crate::plan::Plan). Changes nothing.
     Check,
+    /// Only in a rollback by comparison: stops the reverse task, drops the former source's triggers, and repairs its rows
+    /// once while the application still writes.
+    Repair,
     /// Does in the target what needs no outage: statistics, views, routines and counters.
     Prepare,
     /// Waits for the user's pause command. The outage begins here, or with the next step if there is no such command.
@@ -16,7 +19,7 @@ pub enum Step {
     Hold,
     /// Imposes the write block on every source.
     Block,
-    /// Waits until the last transaction is applied and validated.
+    /// Waits until the last transaction is applied and validated. A rollback by comparison repairs the last changes.
     Drain,
     /// Pauses the task, creates the triggers in the target, and verifies the block. Its result is the commit point.
     HandOver,
@@ -30,7 +33,7 @@ pub enum Step {
     Watch,
     /// Lets every dm-proxy close its sessions to the target, which an undo after the commit point does not block.
     Recall,
-    /// Undoes [`Step::Reverse`].
+    /// Undoes [`Step::Reverse`], and creates the triggers that a rollback's [`Step::Repair`] has dropped.
     Restore,
     /// Lifts the write block.
     Unblock,
@@ -43,6 +46,7 @@ impl Step {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Check => "check",
+            Self::Repair => "repair",
             Self::Prepare => "prepare",
             Self::PauseTraffic => "pause-traffic",
             Self::Hold => "hold",
@@ -64,6 +68,7 @@ impl Step {
     pub fn title(self) -> &'static str {
         match self {
             Self::Check => "Evaluate the checklist",
+            Self::Repair => "Repair the former source in a first pass",
             Self::Prepare => "Prepare the target",
             Self::PauseTraffic => "Pause the traffic",
             Self::Hold => "Hold the proxies' sessions",

@@ -9,6 +9,7 @@ use crate::{
     checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Reverse, Runner, Traffic, TrafficCommand},
     plan::{Plan, ReverseTask, Role},
+    rollback::{Discard, Method, Situation},
 };
 
 const NOW: UnixMillis = UnixMillis(0);
@@ -44,6 +45,10 @@ fn success(step: Step) -> Event {
     }
 }
 
+fn discard(cause: Cause, accepts_partial_repair: bool) -> Event {
+    Event::Discard(Discard { cause, traffic: with_commands().traffic, accepts_partial_repair })
+}
+
 /// Lets every step succeed until the cutover is at `end`.
 fn run_until(cutover: &mut Cutover, end: Option<Step>) {
     while cutover.step != end {
@@ -60,6 +65,7 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     use Step::*;
     let all = [
         Check,
+        Repair,
         Prepare,
         PauseTraffic,
         Hold,
@@ -78,7 +84,8 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     let mut events: Vec<Event> = all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
     events.dedup();
     events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
-    events.extend([Cause::Cancelled, Cause::Abandoned, Cause::FellBack].map(Event::Undo));
+    events.extend([Cause::Cancelled, Cause::Abandoned].map(Event::Undo));
+    events.push(discard(Cause::FellBack, false));
     events.extend([Event::AddReverse, Event::Release { attempt: 1 }, Event::HoldAgain { attempt: 1 }]);
     events.push(Event::Held { attempt: 2, instances: BTreeSet::new() });
     let variants = [
@@ -86,10 +93,11 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
         with_commands(),
         Options { is_rehearsal: true, ..with_commands() },
         Options { reverse: crate::options::Reverse::Never, ..with_commands() },
+        Options { rollback: Some(Method::Compare), reverse: crate::options::Reverse::Never, ..Options::default() },
     ];
     let (mut open, mut n_ends) = (Vec::from(variants.map(begin)), 0);
     open.extend_from_within(..);
-    open.iter_mut().take(4).for_each(Cutover::involve_proxies);
+    open.iter_mut().take(5).for_each(Cutover::involve_proxies);
     while let Some(cutover) = open.pop() {
         if let Some(holds) = cutover.holds {
             assert!(!cutover.has_entered(Block) || (holds.attempt > 0 && holds.released_at.is_none()));
@@ -169,7 +177,7 @@ fn the_limit_and_a_lost_client_undo_only_before_the_commit_point() {
 }
 
 #[test]
-fn a_reverse_task_is_added_once_and_then_only_a_fall_back_takes_the_cutover_back() {
+fn a_reverse_task_is_added_once_and_then_the_task_cannot_replicate_again() {
     let mut cutover = begin(Options { reverse: Reverse::Never, ..Options::default() });
     run_until(&mut cutover, None);
     assert_eq!(cutover.check_undo(&Cause::Abandoned), Ok(()));
@@ -193,4 +201,44 @@ fn an_undo_removes_the_programs_of_every_step_that_was_entered() {
         let created: Vec<Role> = roles.into_iter().filter(|role| cutover.may_have_created(*role)).collect();
         assert_eq!(created, roles[..n_roles], "{step:?}");
     }
+}
+
+#[test]
+fn a_rollback_takes_the_first_method_that_is_possible() {
+    let mut cutover = begin(Options::default());
+    for (has_repair_begun, is_target_alive, is_reverse_running, is_comparable, method) in [
+        (false, true, true, true, Method::Reverse),
+        (true, true, true, true, Method::Compare),
+        (false, true, false, true, Method::Compare),
+        (false, true, false, false, Method::Discard),
+        (false, false, true, true, Method::Discard),
+    ] {
+        cutover.has_repair_begun = has_repair_begun;
+        assert_eq!(cutover.best_method(Situation { is_target_alive, is_reverse_running, is_comparable }), method);
+    }
+}
+
+#[test]
+fn a_rollback_by_comparison_repairs_once_before_the_outage() {
+    let mut rollback =
+        begin(Options { rollback: Some(Method::Compare), reverse: Reverse::Never, ..Options::default() });
+    run_until(&mut rollback, None);
+    assert_eq!(steps(&rollback), "check repair prepare block drain hand-over open finish watch");
+}
+
+#[test]
+fn a_partly_repaired_source_opens_only_with_consent_and_gets_its_triggers_and_the_traffic() {
+    let mut cutover = begin(Options { reverse: Reverse::Never, ..Options::default() });
+    run_until(&mut cutover, None);
+    assert_eq!(cutover.discard_cause(true), Cause::Abandoned);
+    cutover.has_repair_begun = true;
+    assert_eq!(cutover.discard_cause(true), Cause::FellBack);
+    for event in [Event::AddReverse, Event::Undo(Cause::FellBack), discard(Cause::FellBack, false)] {
+        assert_eq!(cutover.apply(event, NOW), Err(EventRefusal::PartlyRepaired));
+    }
+    assert_eq!(cutover.apply(discard(Cause::Abandoned, true), NOW), Err(EventRefusal::Reversed));
+    cutover.apply(discard(Cause::FellBack, true), NOW).unwrap();
+    run_until(&mut cutover, None);
+    assert!(steps(&cutover).ends_with("finish watch restore unblock"), "{}", steps(&cutover));
+    assert_eq!(cutover.outstanding, [TrafficCommand::Switch, TrafficCommand::Resume]);
 }

@@ -1,5 +1,6 @@
 //! The names of the *reverse task*, which replicates from the target back to the former source after a cutover.
 
+use dm_model::shell_word;
 use sha2::{Digest, Sha256};
 
 /// The first line of every reverse task's file.
@@ -11,6 +12,15 @@ const MAX_SOURCE_ID_BYTES: usize = 32;
 /// The name of the task for the other direction. Reversing twice gives the first name again.
 pub fn reverse_name(task: &str) -> String {
     task.strip_suffix("-back").map_or_else(|| format!("{task}-back"), str::to_owned)
+}
+
+/// The dmctl command that moves the application to the target of `task`. In a rollback, `task` is the reverse task.
+pub fn command(task: &str, is_rollback: bool) -> String {
+    if is_rollback {
+        format!("dmctl rollback {}", shell_word(&reverse_name(task)))
+    } else {
+        format!("dmctl cutover {}", shell_word(task))
+    }
 }
 
 /// The ID of the source that the cutover of `task` creates for the reverse task, such as `dm-target-of-shop`. DM replaces

@@ -22,6 +22,7 @@ use std::{
 use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
     plan::{Program, Role},
+    rollback::Method,
 };
 use dm_cutover_rules::{
     Dialects,
@@ -190,7 +191,9 @@ impl Objects {
                 false => ChecklistProblem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
             });
         }
-        let is_replicated = migration.sources.iter().any(|it| it.is_replicated());
+        // A rollback by comparison drops the triggers before it writes.
+        let is_replicated = migration.options.rollback != Some(Method::Compare)
+            && migration.sources.iter().any(|it| it.is_replicated());
         let runs = |it: &Object| it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated };
         let (running, idle) = existing.into_iter().partition(|it| runs(&it.found));
         objects.report_running(&address, running);

@@ -201,5 +201,5 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
 }
 
 fn recompare_command(migration: &Migration) -> String {
-    format!("dmctl cutover {} --dry-run --recompare", shell_word(migration.task.as_str()))
+    format!("{} --dry-run --recompare", migration.command())
 }

@@ -1,4 +1,4 @@
-//! How the application can go back without a working reverse task, and what that would lose.
+//! What a rollback that discards the target's writes would lose, and how to replicate back from TiDB.
 
 use std::time::Duration;
 
@@ -37,26 +37,19 @@ pub async fn target_position(target: &mut Inspector) -> Result<(Option<Location>
     }
 }
 
-/// How to go back from a cutover that has no reverse task, in sentences.
-pub fn advice_without_task(migration: &Migration, point: &CommitPoint) -> String {
-    let later = match (point.target_timestamp, &point.target) {
-        (Some(timestamp), _) => {
-            let command = |source: &crate::Source| {
-                let (host, port) = (&source.config.from.host, source.config.from.port);
-                let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
-                format!("`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`")
-            };
-            format!(
-                "To keep them, create a TiCDC changefeed within `tidb_gc_life_time` (by default 10 minutes): {}. Its \
-                 filter must list only the migrated tables. It does not undo the task's routes.",
-                migration.sources.iter().map(command).collect::<Vec<_>>().join(", ")
-            )
-        }
-        (None, Some(position)) => format!("They are in the target's binlog from {position} on."),
-        (None, None) => "The target has no binlog that DM may read, so only a new full copy keeps them.".to_owned(),
+/// How to keep the former source current if the target is TiDB, in sentences.
+pub fn changefeed_advice(migration: &Migration, point: &CommitPoint) -> Option<String> {
+    let timestamp = point.target_timestamp?;
+    let command = |source: &crate::Source| {
+        let (host, port) = (&source.config.from.host, source.config.from.port);
+        let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
+        format!("`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`")
     };
-    let task = shell_word(migration.task.as_str());
-    format!("`dmctl cutover {task} --fall-back` opens the source again, without the writes to the target. {later}")
+    Some(format!(
+        "To keep the former source current instead, create a TiCDC changefeed within `tidb_gc_life_time` (by default 10 \
+         minutes): {}. Its filter must list only the migrated tables. It does not undo the task's routes.",
+        migration.sources.iter().map(command).collect::<Vec<_>>().join(", ")
+    ))
 }
 
 /// What the source would lack if the application went back now, without a cutover. `reverse` is the reverse subtask

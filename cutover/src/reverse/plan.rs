@@ -65,13 +65,10 @@ pub async fn plan(
         return refused(problem);
     }
     let mut server = source.connect().await?;
-    // The target first: a table that is created meanwhile must not look foreign.
-    let in_target = catalog(&mut target, source).await?;
     let config = &source.config;
-    let task = Coverage { list: config.block_allow_list.clone(), routes: config.routes.clone(), case: config.case };
-    let inverse = match invert(&task, &catalog(&mut server, source).await?, &in_target) {
+    let inverse = match inverse_of(source, &mut server, &mut target).await? {
         Ok(inverse) => inverse,
-        Err(reason) => return refused(reason.into()),
+        Err(problem) => return refused(problem),
     };
 
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
@@ -99,6 +96,23 @@ pub async fn plan(
         return Ok(WayBack::refused(migration, obstacles));
     }
     Ok(WayBack { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
+}
+
+/// The files of a task with the sides of `migration` swapped. A rollback by comparison never starts it, but learns from
+/// it which tables of the target to block. The inner error says why there is no such task.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn swap_sides(migration: &Migration, key: Option<&SecretKey>) -> Result<Result<ReverseTask>> {
+    let [source] = migration.sources.as_slice() else {
+        return Ok(Err(ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into()));
+    };
+    let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
+    let task = inverse_of(source, &mut server, &mut target).await?.and_then(|inverse| {
+        let task = files::reverse_task(&source.config, &inverse, target.facts().has_gtid(), key);
+        task.map_err(|reason| ReverseProblem::Precheck { reason })
+    });
+    Ok(task.map_err(Failure::from))
 }
 
 /// Checks that a reverse task which the cutover did not start can still start at `start`, its commit point. Once the
@@ -201,6 +215,18 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
         omission.is_some_and(|it| it != RowOmission::RefusedEvent)
     });
     filtered.map(|table| ReverseProblem::FilteredRows { table: table.clone() })
+}
+
+/// The inner error says why the task's rules have no inverse.
+async fn inverse_of(
+    source: &Source,
+    server: &mut Inspector,
+    target: &mut Inspector,
+) -> Result<std::result::Result<Inverse, ReverseProblem>> {
+    // The target first: a table that is created meanwhile must not look foreign.
+    let (in_target, config) = (catalog(target, source).await?, &source.config);
+    let task = Coverage { list: config.block_allow_list.clone(), routes: config.routes.clone(), case: config.case };
+    Ok(invert(&task, &catalog(server, source).await?, &in_target).map_err(ReverseProblem::from))
 }
 
 async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {

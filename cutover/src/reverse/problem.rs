@@ -71,18 +71,17 @@ impl ReverseProblem {
 impl Coded for ReverseProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::TiDb => {
-                (61570, "To be able to go back, start a TiCDC changefeed. The cutover's report has its command.")
-            }
-            Self::CopyOnly => {
-                (61571, "To go back after the first write to the target, migrate it to an empty database.")
-            }
+            Self::TiDb => (
+                61570,
+                "`dmctl rollback TASK` will compare all rows, and pause writes for that long. The cutover's report has a TiCDC command that avoids this.",
+            ),
+            Self::CopyOnly => (61571, "`dmctl rollback TASK` will compare all rows, and pause writes for that long."),
             Self::SeveralSources { .. }
             | Self::NotInvertible(_)
             | Self::IgnoredColumns { .. }
             | Self::FilteredRows { .. } => (
                 61572,
-                "To go back after the first write to the target, apply its changes to the source yourself, from the binlog position in the cutover's report.",
+                "If the task merges tables or leaves out rows, `dmctl rollback TASK` can only discard the target's writes. To keep them, apply them yourself, from the binlog position in the cutover's report.",
             ),
             Self::TargetSetting { violation, .. } => return violation.code(),
             Self::Unprivileged { .. } => (61575, "Grant them there as an administrator, or add `--no-reverse`."),
@@ -94,7 +93,7 @@ impl Coded for ReverseProblem {
             Self::NameTaken { .. } => (61578, "Stop that task, or add `--no-reverse`."),
             Self::Precheck { .. } => (61579, "Remove the cause, or add `--no-reverse`."),
             Self::UnprivilegedLater => (61580, "Grant them in the target before you go back."),
-            Self::Purged { .. } => (61581, "To be able to go back, migrate the target to an empty database."),
+            Self::Purged { .. } => (61581, "`dmctl rollback TASK` works without the binlog: it compares all rows."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

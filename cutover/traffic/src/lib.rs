@@ -114,6 +114,12 @@ impl fmt::Debug for Commands {
 }
 
 impl Endpoints {
+    /// For a cutover that is taken back after its commit point, whose traffic moves to its source.
+    #[must_use]
+    pub fn swapped(self) -> Self {
+        Self { task: self.task, source: self.target, target: self.source }
+    }
+
     /// The names and values of the environment variables. An IPv6 host has no brackets.
     pub fn variables(&self) -> [(&'static str, &str); 5] {
         fn split(address: &str) -> (&str, &str) {

@@ -137,6 +137,7 @@ requests! {
     CheckStatements        CheckStatements        check_statements;
     StartCutover           StartCutover           start_cutover;
     OperateCutover         OperateCutover         operate_cutover;
+    Rollback               Rollback               rollback;
     TransferLeader         TransferLeader         transfer_leader;
     DrainWorker            DrainWorker            drain_worker;
     TransferSource         TransferSource         transfer_source;

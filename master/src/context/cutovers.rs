@@ -20,6 +20,7 @@ struct Live {
     id: Revision,
     waiting_for: watch::Sender<String>,
     attended_at: Instant,
+    is_target_unreachable: bool,
 }
 
 impl Cutovers {
@@ -37,8 +38,22 @@ impl Cutovers {
         self.with(task, id, |live| live.attended_at.elapsed() > CLIENT_SILENCE)
     }
 
+    /// Notes the result of an attempt to reach the target of the cutover `id`.
+    pub(crate) fn note_target(&self, task: &TaskName, id: Revision, is_alive: bool) {
+        self.with(task, id, |live| live.is_target_unreachable = !is_alive);
+    }
+
+    pub(crate) fn is_target_unreachable(&self, task: &TaskName, id: Revision) -> bool {
+        self.with(task, id, |live| live.is_target_unreachable)
+    }
+
     fn with<T>(&self, task: &TaskName, id: Revision, read: impl FnOnce(&mut Live) -> T) -> T {
-        let new = || Live { id, waiting_for: watch::Sender::default(), attended_at: Instant::now() };
+        let new = || Live {
+            id,
+            waiting_for: watch::Sender::default(),
+            attended_at: Instant::now(),
+            is_target_unreachable: false,
+        };
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let live = all.entry(task.clone()).or_insert_with(new);
         if live.id < id {

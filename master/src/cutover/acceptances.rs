@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use dm_cutover::Migration;
 use dm_cutover_machine::{Options, checklist::FindingId, options::Reverse};
+use dm_cutover_rules::rollback_plan;
 use dm_model::{TaskName, shell_word};
 use dm_state::{Command, State, command::CasMeta};
 
@@ -55,7 +56,12 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
         ("--move-idle-transactions", options.proxies.moves_idle_transactions),
     ];
     // After a flag, dmctl does not mistake the task's name for a subcommand.
-    let mut words = vec![format!("dmctl cutover --dry-run {}", shell_word(task.as_str()))];
+    let mut words = vec![match options.rollback {
+        Some(method) => {
+            format!("{} --dry-run --method {}", rollback_plan::command(task.as_str(), true), method.as_str())
+        }
+        None => format!("dmctl cutover --dry-run {}", shell_word(task.as_str())),
+    }];
     words.extend(options.block.map(|kind| format!("--block {}", kind.as_str())));
     words.extend(lists.map(|(flag, values)| format!("{flag} {}", shell_word(&values.join(",")))));
     words.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| flag.to_owned()));

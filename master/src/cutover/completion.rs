@@ -37,13 +37,17 @@ pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspec
         run.migration.say("the target to accept writes");
         Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
+    // A rollback by comparison has no task whose checkpoint could be used again.
+    if cutover.compares() {
+        return Box::pin(lifted).await;
+    }
     tokio::try_join!(Box::pin(lifted), run.mark_cut_over(true)).map(drop)
 }
 
 pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
     let (cutover, migration) = (&record.cutover, &run.migration);
     // Before the events and the reverse task write anything.
-    if !cutover.files.contains_key(VALIDATION) {
+    if !cutover.files.contains_key(VALIDATION) && !cutover.compares() {
         let request = pb::ValidationReportRequest { task_name: migration.task.to_string() };
         match Box::pin(api::validation::report::create(run.context, run.leading, request)).await {
             Ok(report) => {
@@ -54,7 +58,7 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
             Err(error) => warn!(task = %migration.task, %error, "the cutover has no validation report"),
         }
     }
-    run.store(WAY_BACK, &reverse::advice_without_task(migration, point)).await?;
+    run.store(WAY_BACK, &reverse::changefeed_advice(migration, point).unwrap_or_default()).await?;
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
@@ -104,11 +108,9 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
     let is_going_back = || {
-        run.leading
-            .cluster
-            .local()
-            .way_back(record)
-            .is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+        let state = run.leading.cluster.local();
+        state.way_back(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+            || run.record().is_some_and(|now| now.cutover.has_repair_begun)
     };
     let mut watch = None;
     loop {

@@ -146,6 +146,10 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             *memory = Memory::Checked(Box::new(checked));
             return Ok(event);
         }
+        (Step::Repair, Memory::Checked(mut checked)) => {
+            Box::pin(handover::repair_once(run, &mut checked)).await?;
+            *memory = Memory::Checked(checked);
+        }
         (Step::Prepare, Memory::Checked(checked)) => {
             *memory = Memory::Prepared(Box::new(Box::pin(handover::prepare(run, record, *checked)).await?));
         }
@@ -167,7 +171,10 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             *memory = Memory::Prepared(prepared);
             return Ok(Event::Commit(point));
         }
-        (Step::Prepare | Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver, _) => {
+        (
+            Step::Repair | Step::Prepare | Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver,
+            _,
+        ) => {
             return Ok(Event::Undo(Cause::LeaderChanged));
         }
         (Step::Open, Memory::Prepared(prepared)) => {
@@ -220,10 +227,11 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
             // A command cannot be fenced, so the leadership is at least confirmed just before it.
             run.confirm_leadership().await.ok()?;
             let endpoints = Endpoints {
-                task: record.cutover.task.to_string(),
+                task: record.subject().to_string(),
                 source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),
                 target: record.target_address.clone(),
             };
+            let endpoints = if record.cutover.is_discarded() { endpoints.swapped() } else { endpoints };
             let outcome = match run.context.traffic.get(&endpoints.task) {
                 Some(commands) => {
                     tokio::select! {
@@ -248,11 +256,11 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
     std::future::pending().await
 }
 
-/// Lifts validation's budget until the commit point or the undo.
+/// Lifts validation's budget until the commit point or the undo. A comparison uses no validator.
 async fn keep_urgent(run: &Run<'_>) -> Infallible {
     tokio::select! {
         biased;
-        () = until(run, |cutover| !cutover.step.is_some_and(Step::precedes_commit)) => std::future::pending().await,
+        () = until(run, |cutover| cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit)) => std::future::pending().await,
         never = proof::keep_urgent(&run.migration) => never,
     }
 }

@@ -1,5 +1,7 @@
 //! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
 
+pub(super) mod comparison;
+
 use dm_config::TaskConfig;
 use dm_cutover::{
     Inventory, Migration, Result,
@@ -11,6 +13,7 @@ use dm_cutover_machine::{
     checklist::{Checklist, Item, Topic},
     options::Reverse,
     plan::{Plan, Program, Restriction},
+    rollback::Method,
 };
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::{TaskName, error::Chain};
@@ -81,14 +84,37 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let last = status.leading.statements.last(&migration.task);
     let throttles = throttles(&state, &migration.task);
     let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
-    let (statements, own_variables) =
-        dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await;
+    let compares = migration.options.rollback == Some(Method::Compare);
+    let (statements, own_variables) = if compares {
+        (
+            Item::new(Topic::Statements, "The application has run on the former source before.", Vec::new()),
+            Default::default(),
+        )
+    } else {
+        dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await
+    };
     let is_set_by_sessions = |name: &str| own_variables.contains(name);
     // The statements take seconds, and the review's fingerprint notices only the DDL that follows it.
     let inventory = Box::pin(Inventory::read(migration)).await?;
-    let review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
+    let mut review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
     let key = status.context.secret_key.as_ref();
-    let mut way_back = Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
+    let mut way_back = if compares {
+        // The repair knows how the two sides differed at the cutover, so only its verdict on the tables counts.
+        review.items.retain(|item| item.topic != Topic::Schema);
+        review.scripts.retain(|(name, _)| name != "schema");
+        review.items.push(Item::new(
+            Topic::Schema,
+            "Data reports the tables that have changed since the cutover.",
+            Vec::new(),
+        ));
+        comparison::add_triggers(&state, migration, &mut review.programs)?;
+        reverse::WayBack {
+            item: Item::new(Topic::Rollback, "No task replicates after this rollback.", Vec::new()),
+            task: None,
+        }
+    } else {
+        Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?
+    };
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         way_back = way_back.with_name_taken(migration);
@@ -126,7 +152,8 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     })
 }
 
-/// What the cutover in the other direction has imposed on this target. Its migrated events return as programs.
+/// What the cutover in the other direction has imposed on this target. Its migrated events return as programs,
+/// unless it has led to TiDB, which has no events.
 fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else { return Vec::new() };
@@ -134,7 +161,8 @@ fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);
-    restrictions.filter(|it| !matches!(it, Restriction::DisabledEvent { is_migrated: true, .. })).cloned().collect()
+    let has_moved = |it: &Restriction| matches!(it, Restriction::DisabledEvent { is_migrated: true, .. });
+    restrictions.filter(|it| record.cutover.has_led_to_tidb() || !has_moved(it)).cloned().collect()
 }
 
 pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {

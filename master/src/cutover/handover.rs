@@ -4,16 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover::{
-    Inventory, Result,
+    Inventory, Migration, Result,
     checklist::{self, Fingerprint, ObjectUpdate},
     proof::{self, Drain, Effort},
-    reverse,
+    repair, reverse,
     write_block::{self, Watch},
 };
 use dm_cutover_machine::{
     CommitPoint, Cutover, Event,
     checklist::{Audience, Checklist, Topic},
     plan::{Program, Role},
+    rollback::Method,
 };
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
@@ -21,7 +22,7 @@ use dm_state::record::{CutoverRecord, SubtaskFiles};
 use futures::future::try_join_all;
 
 use super::{
-    evaluation::{Evaluation, LocalStatus, data, evaluate},
+    evaluation::{Evaluation, LocalStatus, comparison::Comparison, data, evaluate},
     primaries::Primaries,
     problem::DriverProblem,
     proxies,
@@ -38,6 +39,14 @@ pub(super) struct Checked {
     inventory: Inventory,
     fingerprint: Fingerprint,
     update: ObjectUpdate,
+    /// Only in a rollback by comparison, until [`prepare`] takes it.
+    comparison: Option<Comparison>,
+}
+
+/// How the last changes reach the target in the outage.
+enum CatchUp {
+    Replication(Box<Drain>),
+    Comparison(Box<Comparison>),
 }
 
 /// Everything that the outage needs, ready before it begins.
@@ -46,7 +55,7 @@ pub(super) struct Prepared {
     /// Fenced sessions, in the order of the migration's sources.
     sources: Vec<Inspector>,
     pub(super) target: Inspector,
-    drain: Drain,
+    catch_up: CatchUp,
     watch: Watch,
     primaries: Primaries,
     ends: BTreeMap<SourceId, (String, Location)>,
@@ -67,12 +76,13 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     if migration.options.recompares {
         proof::request_round(migration).await?;
     }
-    // The comparison can take hours, so the other items get the chance to block first.
-    let mut evaluation =
-        Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Stored).await?)).await?;
-    if only_data_remains(&evaluation.checklist) {
-        evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Compare).await?)).await?;
-    }
+    let (evaluation, comparison) = if migration.options.rollback == Some(Method::Compare) {
+        let progress = run.context.cutovers.waiting_for(&migration.task, run.id);
+        let (comparison, data) = Box::pin(Comparison::check(&status, migration, progress)).await?;
+        (Box::pin(evaluate(&status, migration, data)).await?, Some(comparison))
+    } else {
+        (Box::pin(evaluate_task(&status, migration)).await?, None)
+    };
     let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables: _ } = evaluation;
     let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
     if n_bytes > MAX_STORED_BYTES {
@@ -80,6 +90,9 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     }
     for (name, text) in &scripts {
         run.store(&format!("{name}.sql"), text).await?;
+    }
+    if checklist.is_ready() && migration.options.rollback.is_none() {
+        run.store(repair::BASELINE, &Box::pin(repair::baseline(migration, &inventory)).await?).await?;
     }
     let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();
     while programs.peek().is_some() {
@@ -89,23 +102,33 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         run.propose(Event::Programs(part)).await?;
     }
     Ok((
-        Checked { inventory, fingerprint, update },
+        Checked { inventory, fingerprint, update, comparison },
         Event::Checked { checklist: checklist.abridged(Audience::Log), plan },
     ))
 }
 
-pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Checked) -> Result<Prepared> {
+/// The first pass of a rollback by comparison.
+pub(super) async fn repair_once(run: &Run<'_>, checked: &mut Checked) -> Result<()> {
+    checked.comparison.as_mut().ok_or(DriverProblem::Reconfigured)?.first_pass(run).await
+}
+
+pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: Checked) -> Result<Prepared> {
     let migration = &run.migration;
     Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
     let mut target = session::target(run).await?;
     Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
     migration.say("the proxies to connect to the target");
     let proxies = Box::pin(proxies::prepare(run)).await?;
-    let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
+    let catch_up = if let Some(comparison) = checked.comparison.take() {
+        CatchUp::Comparison(Box::new(comparison))
+    } else {
+        let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
+        CatchUp::Replication(Box::new(drain))
+    };
     let latch = run.context.latches.take(&migration.task)?;
     let files = run::files_of(run.context, &run.leading.cluster.local(), &migration.task)?;
     let texts = |it: &SubtaskFiles| (it.source_file.clone(), it.task_file.clone());
-    if files.iter().map(texts).ne(record.subtasks.iter().map(texts)) {
+    if !record.cutover.compares() && files.iter().map(texts).ne(record.subtasks.iter().map(texts)) {
         return Err(DriverProblem::Reconfigured.into());
     }
     let primaries = Primaries::connect(run.context, &record.subtasks).await?;
@@ -115,7 +138,7 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Chec
         checked,
         sources,
         target,
-        drain,
+        catch_up,
         watch,
         primaries,
         ends: BTreeMap::new(),
@@ -151,7 +174,14 @@ impl Prepared {
     pub(super) async fn drain(&mut self, run: &Run<'_>) -> Result<()> {
         let (migration, status, Checked { inventory, fingerprint, .. }) =
             (&run.migration, status(run), &mut self.checked);
-        let drained = Box::pin(self.drain.run(migration, inventory, &status, &self.ends, &mut self.target));
+        let drained = Box::pin(async {
+            match &mut self.catch_up {
+                CatchUp::Replication(drain) => {
+                    Box::pin(drain.run(migration, inventory, &status, &self.ends, &mut self.target)).await
+                }
+                CatchUp::Comparison(comparison) => Box::pin(comparison.finish(run, &mut self.target)).await,
+            }
+        });
         tokio::try_join!(drained, Box::pin(fingerprint.verify(migration))).map(drop)
     }
 
@@ -178,6 +208,15 @@ async fn create_all(run: &Run<'_>, target: &mut Inspector, cutover: &Cutover, ro
         session::create(run, target, program).await?;
     }
     Ok(())
+}
+
+/// Validation can take hours, so the other items get the chance to block first.
+async fn evaluate_task(status: &LocalStatus<'_>, migration: &Migration) -> Result<Evaluation> {
+    let evaluation = Box::pin(evaluate(status, migration, data(status, migration, Effort::Stored).await?)).await?;
+    if !only_data_remains(&evaluation.checklist) {
+        return Ok(evaluation);
+    }
+    Box::pin(evaluate(status, migration, data(status, migration, Effort::Compare).await?)).await
 }
 
 fn only_data_remains(checklist: &Checklist) -> bool {

@@ -16,8 +16,22 @@ pub(super) enum DriverProblem {
     Command { command: &'static str, reason: String },
     #[error("{reason}; the cutover has continued without it")]
     Refused { reason: String },
-    #[error("the task cannot replicate again, because the target {target} does not answer")]
+    #[error("the target {target} does not answer, and only the method discard works without it")]
     DeadTarget { target: String },
+    #[error("the application of task {task} is not on its target, so there is nothing to roll back")]
+    NotCutOver { task: String },
+    #[error("task {task} has no reverse replication")]
+    NotReversed { task: String },
+    #[error(
+        "task {task} is the reverse replication of task {forward}; `dmctl rollback {forward}` moves the application back"
+    )]
+    IsReverse { task: String, forward: String },
+    #[error("the rollback would discard writes, and the request does not confirm that")]
+    Unconfirmed,
+    #[error("a rollback has repaired only a part of the former source, which therefore has rows of different times")]
+    PartlyRepaired,
+    #[error("the comparison of all rows took {took}, and writes may pause for only {limit}")]
+    TooSlow { took: String, limit: String },
     #[error("task {task} merges {n_sources} sources, and dm-proxy moves sessions only from one server to another")]
     SeveralSources { task: String, n_sources: usize },
     #[error("task {task} has a source or target with several addresses, and dm-proxy does not follow a failover")]
@@ -38,7 +52,20 @@ impl Coded for DriverProblem {
                 (61603, "Create the views and routines in the target yourself, and repeat the command.")
             }
             Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover rehearse TASK`."),
-            Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
+            Self::DeadTarget { .. } => {
+                (61582, "Run `dmctl rollback TASK` without `--method`. It first says what would be lost.")
+            }
+            Self::NotCutOver { .. } => (62421, "`dmctl cutover status TASK` shows where the application belongs."),
+            Self::NotReversed { .. } => (62422, "Run `dmctl rollback TASK` without `--method`."),
+            Self::IsReverse { .. } => (62423, "Run the command that the message names."),
+            Self::Unconfirmed => {
+                (62424, "`dmctl rollback TASK --dry-run` says what would be lost, and `--yes` accepts that.")
+            }
+            Self::TooSlow { .. } => (62426, "Allow a longer pause with `--max-downtime`."),
+            Self::PartlyRepaired => (
+                62425,
+                "If the target answers, run `dmctl rollback TASK`, which completes the repair. Otherwise add `--accept-partial-repair`.",
+            ),
             Self::SeveralSources { .. } => {
                 (61901, "Cut over without a proxy, and move the traffic with --switch-command.")
             }

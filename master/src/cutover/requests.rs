@@ -11,6 +11,7 @@ use dm_cutover_machine::{
     Cause, Event, EventRefusal, Options,
     checklist::Audience,
     options::{BlockKind, Reverse, Runner, Traffic, TrafficCommand},
+    rollback::Method,
 };
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::TaskName;
@@ -21,7 +22,7 @@ use dm_runtime::clock;
 use dm_state::{
     Command, Rejection, State,
     command::{BeginCutover, ForgetCutover},
-    record::CutoverRecord,
+    record::{CutoverRecord, SubtaskFiles},
 };
 use prost::Message;
 use tokio::{
@@ -33,8 +34,10 @@ use super::{
     acceptances,
     completion::VALIDATION,
     driver,
-    evaluation::{LocalStatus, data, evaluate},
-    primaries, run, status, way_back,
+    evaluation::{LocalStatus, comparison::Comparison, data, evaluate},
+    primaries,
+    problem::DriverProblem,
+    run, status, way_back,
 };
 use crate::{
     api::{ApiError, StateView},
@@ -49,25 +52,67 @@ const COMPARE_WAIT: Duration = Duration::from_secs(15);
 const FOLLOW_WAIT: Duration = Duration::from_secs(1);
 const FOLLOW_TICK: Duration = Duration::from_millis(200);
 
-/// The dry run.
+/// What a cutover, or a rollback that is one with the sides swapped, moves the application between.
+pub(super) struct Move {
+    /// In a rollback, the name of the reverse task.
+    pub(super) task: TaskName,
+    pub(super) subtasks: Vec<SubtaskFiles>,
+    pub(super) rollback: Option<Method>,
+}
+
+impl Move {
+    /// Along a task that exists.
+    pub(super) async fn along(
+        context: &Context,
+        state: &State,
+        task: TaskName,
+        rollback: Option<Method>,
+    ) -> Result<Self, Error> {
+        let subtasks = primaries::pin(context, run::files_of(context, state, &task)?).await?;
+        Ok(Self { task, subtasks, rollback })
+    }
+
+    async fn of_cutover(context: &Context, state: &State, name: &str) -> Result<Self, ApiError> {
+        let task = existing_task(state, name)?;
+        let opposite = TaskName::parse(reverse_name(name)).ok();
+        if let Some(forward) = opposite.filter(|opposite| state.revocable_cutover(opposite).is_some()) {
+            return Err(failed(
+                DriverProblem::IsReverse { task: name.to_owned(), forward: forward.to_string() }.into(),
+            ));
+        }
+        Ok(Self::along(context, state, task, None).await?)
+    }
+}
+
 pub(crate) async fn check(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::CheckCutoverRequest,
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let state = leading.read().await?;
-    let task = existing_task(&state, &request.task)?;
+    let subject = Move::of_cutover(context, &state, &request.task).await?;
+    Box::pin(dry_run(context, leading, &state, subject, request)).await
+}
+
+pub(super) async fn dry_run(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    state: &State,
+    Move { task, subtasks, rollback }: Move,
+    request: pb::CheckCutoverRequest,
+) -> Result<pb::CheckCutoverResponse, ApiError> {
     let given = request.options.unwrap_or_default();
     let revoked = acceptances::parse(&given.revoke)?;
-    let (options, progress) = (options(given)?, watch::Sender::default());
-    let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
+    let (options, progress) = (options(given, rollback)?, watch::Sender::default());
     let mut migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
-    migration.options.accepted = acceptances::update(leading, &state, &migration, &revoked).await?;
+    migration.options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
         proof::request_round(&migration).await.map_err(failed)?;
     }
-    let data = if request.compare || migration.options.recompares {
+    let data = if rollback == Some(Method::Compare) {
+        Some(Box::pin(Comparison::check(&status, &migration, progress.clone())).await.map(|(_, data)| data))
+    } else if request.compare || migration.options.recompares {
         tokio::select! {
             biased;
             data = Box::pin(data(&status, &migration, Effort::Compare)) => Some(data),
@@ -100,18 +145,28 @@ pub(crate) async fn start(
     request: pb::StartCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.read().await?;
-    let task = existing_task(&state, &request.task)?;
+    let subject = Move::of_cutover(context, &state, &request.task).await?;
+    begin(context, leading, &state, subject, request).await
+}
+
+/// `request` names the task that the operator has named.
+pub(super) async fn begin(
+    context: &Context,
+    leading: &LeaderState,
+    state: &State,
+    Move { task, subtasks, rollback }: Move,
+    request: pb::StartCutoverRequest,
+) -> Result<pb::CutoverResponse, ApiError> {
     let revoked = acceptances::parse(request.options.as_ref().map_or(&[][..], |given| given.revoke.as_slice()))?;
     let mut options = Options {
         is_attended: request.attended,
         traffic: traffic(context, &request)?,
-        ..options(request.options.unwrap_or_default())?
+        ..options(request.options.unwrap_or_default(), rollback)?
     };
     let opposite = reverse_name(task.as_str());
     let opposite = TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
-    let subtasks = primaries::pin(context, run::files_of(context, &state, &task)?).await?;
     let migration = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?;
-    options.accepted = acceptances::update(leading, &state, &migration, &revoked).await?;
+    options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let target = migration.target;
     let target_address = dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
     let begin = BeginCutover { task, opposite, term: leading.token.term, options, subtasks, target_address };
@@ -135,6 +190,9 @@ pub(crate) async fn follow(
         let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
         record = find(&leading.cluster.local(), &request.task)?;
     }
+    if let Some(forward) = leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files) {
+        Box::pin(way_back::probe_target(context, forward)).await;
+    }
     let mut response = answer(context, leading, &request.task)?;
     if request.with_files {
         let scripts = record.cutover.files.iter().filter_map(|(name, text)| Some((name.strip_suffix(".sql")?, text)));
@@ -152,8 +210,10 @@ pub(crate) fn list(
     request: pb::ListCutoversRequest,
 ) -> Result<pb::ListCutoversResponse, ApiError> {
     let (state, term) = (view.state(), view.leading().map_or(0, |leading| leading.token.term));
-    let records = state.cutovers().filter(|it| request.task.is_empty() || it.cutover.task.as_str() == request.task);
-    let cutovers = records.map(|record| status::of(context, state, record, term)).collect();
+    let records = state.cutovers().filter(|it| request.task.is_empty() || it.subject().as_str() == request.task);
+    let mut records: Vec<_> = records.collect();
+    records.sort_by(|a, b| (a.subject(), a.cutover.id).cmp(&(b.subject(), b.cutover.id)));
+    let cutovers = records.into_iter().map(|record| status::of(context, state, record, term)).collect();
     Ok(pb::ListCutoversResponse { result: true, msg: view.note(), cutovers })
 }
 
@@ -162,12 +222,13 @@ pub(crate) async fn operate(
     leading: &Arc<LeaderState>,
     request: pb::OperateCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
-    let record = find(&leading.read().await?, &request.task)?;
+    let state = leading.read().await?;
+    let last = find_shown(&state, &request.task, request.id)?;
+    // After a rollback that was undone, it is still the cutover that gets the reverse task.
+    let in_force = state.revocable_cutover(last.subject()).filter(|_| request.op() == CutoverOp::AddReverse);
+    let record = in_force.unwrap_or(&last);
     let cutover = &record.cutover;
-    let refused = |refusal| ApiError::from(Rejection::CutoverRefuses { task: cutover.task.clone(), refusal });
-    if request.id != 0 && request.id != cutover.id.0 {
-        return Err(refused(EventRefusal::Outdated));
-    }
+    let refused = |refusal| ApiError::from(Rejection::CutoverRefuses { task: record.subject().clone(), refusal });
     let command =
         || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
     let event = match request.op() {
@@ -175,7 +236,7 @@ pub(crate) async fn operate(
         CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
         CutoverOp::ContinueCutover => Event::Continue,
         CutoverOp::AddReverse => {
-            Box::pin(way_back::check_reverse(context, leading, &record)).await.map_err(failed)?;
+            Box::pin(way_back::check_reverse(context, leading, record)).await.map_err(failed)?;
             Event::AddReverse
         }
         CutoverOp::CommandSucceeded => Event::CommandSucceeded(command()?),
@@ -187,29 +248,20 @@ pub(crate) async fn operate(
             if !cutover.is_settled() && !cutover.needs_decision(leading.token.term, clock::wall()) {
                 return Err(refused(EventRefusal::Unsettled));
             }
-            if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), &record) {
+            if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), record) {
                 return Err(refused(EventRefusal::WayBackExists));
             }
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;
-            let msg = format!("The cutover of {} is forgotten. The servers are unchanged.", cutover.task);
+            let msg = format!("The cutover of {} is forgotten. The servers are unchanged.", record.subject());
             return Ok(pb::CutoverResponse { result: true, msg, ..Default::default() });
-        }
-        op @ (CutoverOp::AbandonCutover | CutoverOp::FallBack) => {
-            let cause = if op == CutoverOp::FallBack { Cause::FellBack } else { Cause::Abandoned };
-            cutover.check_undo(&cause).map_err(refused)?;
-            if !request.confirmed {
-                let msg = Box::pin(way_back::possible_loss(context, leading, &record, &cause)).await.map_err(failed)?;
-                return Ok(pb::CutoverResponse { msg, ..answer(context, leading, &request.task)? });
-            }
-            Event::Undo(cause)
         }
     };
     run::propose(leading, cutover, event).await?;
     answer(context, leading, &request.task)
 }
 
-fn answer(context: &Context, leading: &LeaderState, task: &str) -> Result<pb::CutoverResponse, ApiError> {
+pub(super) fn answer(context: &Context, leading: &LeaderState, task: &str) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.cluster.local();
     let record = find(&state, task)?;
     let command = |it: &TrafficCommand| pb::TrafficCommand {
@@ -225,8 +277,19 @@ fn answer(context: &Context, leading: &LeaderState, task: &str) -> Result<pb::Cu
 }
 
 fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
-    let record = TaskName::parse(task).ok().and_then(|task| state.cutover(&task).cloned());
+    let record = TaskName::parse(task).ok().and_then(|task| state.last_move(&task).cloned());
     Ok(record.ok_or_else(|| Error::NoCutover { task: task.to_owned() })?)
+}
+
+/// The task's last cutover or rollback, unless the caller has seen another one. An `id` of 0 stands for any.
+pub(super) fn find_shown(state: &State, task: &str, id: u64) -> Result<Arc<CutoverRecord>, ApiError> {
+    let record = find(state, task)?;
+    if id != 0 && id != record.cutover.id.0 {
+        return Err(
+            Rejection::CutoverRefuses { task: record.subject().clone(), refusal: EventRefusal::Outdated }.into()
+        );
+    }
+    Ok(record)
 }
 
 pub(super) fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {
@@ -238,7 +301,7 @@ pub(super) fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiEr
 }
 
 /// The commands of the master's configuration, or else those that the caller will run.
-fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traffic, Error> {
+pub(super) fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traffic, Error> {
     match (context.traffic.get(&request.task), request.commands.first()) {
         (Some(_), Some(_)) => {
             Err(bad("traffic command", "the master's configuration has commands for this task".to_owned()))
@@ -264,11 +327,19 @@ fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traff
     }
 }
 
-fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
+fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Options, Error> {
     let default = Options::default();
     let or_default = |ms: u64, default| if ms == 0 { default } else { ms };
     if let Some(pattern) = given.skip.iter().find(|it| Wildcard::compile(it, CaseSensitivity::Insensitive).is_err()) {
         return Err(bad("--skip", pattern.clone()));
+    }
+    // A comparison reads all rows anyway, and leaves no task behind.
+    let compares = rollback == Some(Method::Compare);
+    if compares && given.reverse == Some(true) {
+        return Err(bad("--reverse", "the method compare starts no replication".to_owned()));
+    }
+    if rollback.is_some() && given.rehearse {
+        return Err(bad("option", "a rollback cannot be rehearsed".to_owned()));
     }
     let block = Some(given.block).filter(|it| !it.is_empty());
     Ok(Options {
@@ -277,9 +348,10 @@ fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
         stops_others: given.stop_others,
         accepted: acceptances::parse(&given.accept)?,
         skipped: given.skip,
-        recompares: given.recompare,
+        recompares: given.recompare && !compares,
         reverse: given.reverse.map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),
         is_rehearsal: given.rehearse,
+        rollback,
         max_downtime_ms: or_default(given.max_downtime_ms, default.max_downtime_ms),
         quiet_ms: or_default(given.quiet_ms, default.quiet_ms),
         timeout_ms: or_default(given.timeout_ms, default.timeout_ms),
@@ -293,10 +365,10 @@ fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
     })
 }
 
-fn bad(what: &'static str, text: String) -> Error {
+pub(super) fn bad(what: &'static str, text: String) -> Error {
     Error::BadArgument { what, text }
 }
 
-fn failed(failure: Failure) -> ApiError {
+pub(super) fn failed(failure: Failure) -> ApiError {
     ApiError::PrecheckFailed { report: failure.to_report().to_string() }
 }

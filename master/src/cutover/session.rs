@@ -69,7 +69,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
     let lock = lock_name(&format!("{cluster}/{side}"));
     let began = Instant::now();
     loop {
-        // TiDB does not reveal a lock's holder. It has no triggers and no way back, so no late statement harms it.
+        // TiDB does not reveal a lock's holder. There, only the confirmation of the leadership remains.
         let is_held = session.facts().is_tidb
             || match session.user_lock(&lock, Duration::ZERO).await {
                 Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,

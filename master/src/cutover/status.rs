@@ -1,5 +1,7 @@
 //! A cutover as dmctl and the console show it, with what the operator can do next. It contains no secret.
 
+mod rollback;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dm_cutover::write_block;
@@ -9,6 +11,7 @@ use dm_cutover_machine::{
     options::{Runner, TrafficCommand},
     plan::Restriction,
 };
+use dm_cutover_rules::rollback_plan;
 use dm_model::{UnixMillis, human, shell_word};
 use dm_proto::{
     cutover::{FindingSeverity, ItemState, StepState, UndoCause},
@@ -17,7 +20,7 @@ use dm_proto::{
 use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 
-use super::{acceptances, completion::WAY_BACK};
+use super::acceptances;
 use crate::{context::Context, leader_state::proxies};
 
 /// Changes whenever the status does, apart from its clocks.
@@ -38,8 +41,12 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
     let accept = acceptances::command(&cutover.task, &cutover.options);
     // Only the findings that have made a step fail can be accepted for the next attempt.
     let accept_failure = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept.as_str());
+    // A rollback that was undone leaves the cutover in force.
+    let in_force =
+        state.revocable_cutover(record.subject()).filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
+    let replicating = in_force.map_or(record, |it| it.as_ref());
     let mut status = pb::CutoverStatus {
-        task: cutover.task.to_string(),
+        task: record.subject().to_string(),
         id: cutover.id.0,
         version: version(context, record),
         stage: stage(cutover.stage()).into(),
@@ -66,11 +73,15 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         proxies: proxies.unwrap_or_default(),
         holds: cutover.holds.map_or(0, |it| it.attempt),
         target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
-        reverse_task: if is_reversing(state, record) { record.opposite.to_string() } else { String::new() },
+        reverse_task: if is_reversing(state, replicating) { replicating.opposite.to_string() } else { String::new() },
+        rollback: cutover.options.rollback.map(|method| method.as_str().to_owned()).unwrap_or_default(),
+        can_roll_back: in_force.is_some(),
+        target_unreachable: in_force
+            .is_some_and(|it| context.cutovers.is_target_unreachable(&it.cutover.task, it.cutover.id)),
         scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
         ..Default::default()
     };
-    status.summary = summary(cutover, &status);
+    status.summary = rollback::summary(record, &status).unwrap_or_else(|| summary(cutover, &status));
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
     status.next_steps = next_steps(record, &status);
     status
@@ -228,7 +239,10 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
 }
 
 fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
+    let (from, to) =
+        if cutover.is_rollback() { ("the target", "the former source") } else { ("the source", "the target") };
     let (target, pause) = (&status.target, human::millis(status.downtime_ms));
+    let noun = if cutover.is_rollback() { "rollback" } else { "cutover" };
     let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
     let state = match (&cutover.undo, cutover.stage()) {
         (None, _) if status.superseded => {
@@ -246,20 +260,18 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
             )
         }
         (None, Stage::Committed) => {
-            format!("The cutover is committed: the application belongs on the target {target}.")
+            format!("The {noun} is committed: the application belongs on {to} {target}.")
         }
         (None, Stage::Done) => {
-            format!(
-                "The cutover is complete: the application belongs on the target {target}. Writes were paused for {pause}."
-            )
+            format!("The {noun} is complete: the application belongs on {to} {target}. Writes were paused for {pause}.")
         }
         (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => {
-            format!("The application still writes to the source {}.", source_addresses(status))
+            format!("The application still writes to {from} {}.", source_addresses(status))
         }
         (Some(cause), stage) => {
             let reason = match cause {
-                Cause::NotReady => "The checklist blocks the cutover.".to_owned(),
-                Cause::Failed(step) => format!("The cutover has failed in the step \"{}\".", step.title()),
+                Cause::NotReady => format!("The checklist blocks the {noun}."),
+                Cause::Failed(step) => format!("The {noun} has failed in the step \"{}\".", step.title()),
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
                     "No hold was complete within {}; the last one waited for {waiting_for}.",
                     human::millis(status.max_downtime_ms)
@@ -270,21 +282,24 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                     step.title(),
                     if waiting_for.is_empty() { "a server's answer" } else { waiting_for },
                 ),
-                Cause::Cancelled => "The cutover was cancelled.".to_owned(),
-                Cause::ClientGone => "The dmctl that started the cutover has disappeared.".to_owned(),
-                Cause::LeaderChanged => "The leader that ran the cutover was lost before the commit point.".to_owned(),
+                Cause::Cancelled => format!("The {noun} was cancelled."),
+                Cause::ClientGone => format!("The dmctl that started the {noun} has disappeared."),
+                Cause::LeaderChanged => format!("The leader that ran the {noun} was lost before the commit point."),
                 Cause::Rehearsed => format!("The rehearsal has succeeded. Writes were paused for {pause}."),
-                Cause::Abandoned => "The cutover was abandoned.".to_owned(),
-                Cause::FellBack => "An operator has fallen back to the source.".to_owned(),
+                Cause::Abandoned | Cause::FellBack => {
+                    "A rollback has discarded the writes that only the target has.".to_owned()
+                }
             };
             let side = match stage {
+                Stage::Undone if cutover.has_entered(Step::Repair) => "The former source is repaired only in part",
                 Stage::Undone if !cutover.has_entered(Step::Prepare) => "Nothing was changed",
+                Stage::Undone if cutover.is_rollback() => "The target is writable",
                 Stage::Undone => "The source is writable",
                 Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => {
                     "It is being undone"
                 }
             };
-            format!("{reason} {side}, and the application belongs on the source {}.", source_addresses(status))
+            format!("{reason} {side}, and the application belongs on {from} {}.", source_addresses(status))
         }
     };
     if !status.needs_decision {
@@ -308,8 +323,6 @@ fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
         (CutoverOp::AbortCutover, accepts(Cause::Cancelled) && !status.needs_decision),
         (CutoverOp::ContinueCutover, status.needs_decision),
         (CutoverOp::ForgetCutover, status.needs_decision || (cutover.is_settled() && status.reverse_task.is_empty())),
-        (CutoverOp::AbandonCutover, accepts(Cause::Abandoned)),
-        (CutoverOp::FallBack, accepts(Cause::FellBack)),
         (CutoverOp::AddReverse, !status.superseded && cutover.check_reverse().is_ok()),
         (CutoverOp::CommandSucceeded, !cutover.outstanding.is_empty()),
     ];
@@ -318,11 +331,13 @@ fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
 
 fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
     let (cutover, mut steps) = (&record.cutover, Vec::new());
-    let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
+    let task = shell_word(record.subject().as_str());
+    if status.target_unreachable {
+        return rollback::next_steps(record, status);
+    }
     let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
-    let own = |flag: &str| format!("dmctl cutover {task}{flag}");
+    let own = |flag: &str| format!("{}{flag}", rollback_plan::command(cutover.task.as_str(), cutover.is_rollback()));
     let verb = |verb: &str| format!("dmctl cutover {verb} {task}");
-    let offers = |op| status.operations().any(|it| it == op);
     if status.needs_decision {
         let plan = if cutover.is_committed() { "finish" } else { "undo" };
         advise(&format!("If nobody has changed the servers, let the leader {plan} the cutover:"), verb("continue"));
@@ -338,31 +353,16 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         (None, Stage::Committed | Stage::Done) if !status.superseded => {
             if !status.proxies.is_empty() {
                 advise(
-                    &format!(
-                        "Whenever convenient, point the application to the target, {}, and stop dm-proxy.",
-                        status.target
-                    ),
+                    &format!("Whenever convenient, point the application to {}, and stop dm-proxy.", status.target),
                     String::new(),
                 );
             } else if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
-                advise(&format!("Point the application to the target, {}.", status.target), String::new());
+                advise(&format!("Point the application to {}.", status.target), String::new());
             }
             if status.scripts.iter().any(|name| name == "object-grants")
                 && cutover.checklist.items.iter().any(|item| item.topic == Topic::Accounts && item.n_accepted.is_some())
             {
                 advise("Run the object-grants script in the target.", String::new());
-            }
-            if !status.reverse_task.is_empty() {
-                advise("To go back:", format!("dmctl cutover {back}"));
-                advise("To go back if the target is dead:", own(" --fall-back"));
-                advise("To retire the former source:", format!("dmctl stop-task {back}"));
-            } else if offers(CutoverOp::AddReverse) {
-                advise("To keep the former source current, for as long as the target has its binlog:", verb("reverse"));
-            } else if let Some(advice) = cutover.files.get(WAY_BACK).filter(|_| cutover.plan.reverse.is_none()) {
-                advise(advice, String::new());
-            }
-            if offers(CutoverOp::AbandonCutover) && cutover.is_settled() {
-                advise("To return to the source, and discard what was written to the target:", own(" --abandon"));
             }
         }
         (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) if status.proxies.is_empty() => {
@@ -374,11 +374,12 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 own(" --close-sessions"),
             );
         }
-        (Some(Cause::TimedOut { .. }), Stage::Undone) => {
+        (Some(Cause::TimedOut { .. }), Stage::Undone) if !cutover.is_rollback() => {
             advise("Remove the cause or raise --max-downtime, and measure the pause:", verb("rehearse"));
         }
         (None | Some(_), _) => {}
     }
+    steps.extend(rollback::next_steps(record, status));
     steps
 }
 

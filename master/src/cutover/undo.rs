@@ -1,8 +1,11 @@
 //! The steps that take a cutover back. Each needs only the record, is repeated until it succeeds, and undoes everything
 //! that the entered steps may have done.
 
-use dm_cutover::{Result, proof, write_block};
-use dm_cutover_machine::{Cause, Cutover, Event, Step, plan::Role};
+use dm_cutover::{Result, proof, repair, write_block};
+use dm_cutover_machine::{
+    Cause, Cutover, Event, Step,
+    plan::{Restriction, Role},
+};
 use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_proto::pb;
 use dm_state::record::{CutoverRecord, DesiredStage};
@@ -11,12 +14,20 @@ use futures::future::join_all;
 use super::{run::Run, session};
 use crate::api;
 
-/// The triggers return before the application may write, and after the reverse task has ended. DDL that it has replicated
+/// The triggers return before the application may write, and after the reverse task or the repair has ended. DDL that it has replicated
 /// may have made one invalid, which must not keep the source blocked.
 pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
+    // The session's proposal also decides a start of the reverse task that was under way.
+    let mut source = session::source(run, 0).await?;
     run.migration.say(format!("task {} to stop", record.opposite));
     run.stop_task(&record.opposite, &reverse_source_id(run.migration.task.as_str())).await?;
-    let mut source = session::source(run, 0).await?;
+    if record.cutover.has_repair_begun {
+        // The repair may have ended before it let DM write.
+        let restrictions = record.cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);
+        let obstacles: Vec<_> = restrictions.filter(|it| **it == Restriction::SuperReadOnly).cloned().collect();
+        Box::pin(write_block::lift(&mut source, &obstacles)).await?;
+        repair::revoke(&run.migration, &mut source).await?;
+    }
     for trigger in record.cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
         session::create_or_report(run, &mut source, trigger).await?;
     }

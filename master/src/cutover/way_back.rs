@@ -1,16 +1,19 @@
-//! What the leader checks before it accepts `cutover reverse`, `--fall-back` or `--abandon` on a committed cutover. Their
-//! steps are retried until they succeed, so whatever would fail them is refused here. It changes nothing.
+//! What the leader finds out about a cutover that is in force: whether its target answers, and whether its reverse task
+//! can still start. It changes nothing in the servers.
 
-use std::sync::Arc;
+use std::{convert::Infallible, time::Duration};
 
-use dm_cutover::{Migration, Result, proof::TaskStatus, reverse};
-use dm_cutover_machine::{Cause, Step, plan::Role};
-use dm_model::{SubtaskId, shell_word};
+use dm_cutover::{Migration, Result, reverse};
+use dm_cutover_machine::Cutover;
 use dm_state::{Rejection, record::CutoverRecord};
-use tokio::sync::watch;
+use futures::future::join_all;
+use tokio::{sync::watch, time::sleep};
 
-use super::{evaluation::LocalStatus, problem::DriverProblem, run};
-use crate::{context::Context, leader::fence::config_of, leader_state::LeaderState};
+use super::run;
+use crate::{context::Context, leader_state::LeaderState};
+
+/// How often the leader logs in to each target, so that no status directs the application to a dead server.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks that the reverse task can still start at the commit point.
 pub(super) async fn check_reverse(context: &Context, leading: &LeaderState, record: &CutoverRecord) -> Result<()> {
@@ -25,55 +28,30 @@ pub(super) async fn check_reverse(context: &Context, leading: &LeaderState, reco
     Box::pin(reverse::check_late_start(&migration, task, start, context.secret_key.as_ref())).await
 }
 
-/// What the source would lack after an undo for `cause`, and what the operator can do instead, in sentences.
-pub(super) async fn possible_loss(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    record: &CutoverRecord,
-    cause: &Cause,
-) -> Result<String> {
-    let (cutover, state, migration) = (&record.cutover, leading.cluster.local(), migration(context, record)?);
-    let id = cutover.plan.reverse.as_ref().map(|task| SubtaskId::new(record.opposite.clone(), task.source_id.clone()));
-    let config = id.and_then(|id| config_of(context, &state, &id).ok());
-    let status = LocalStatus { context, leading, task: &record.opposite }.status().await;
-    // A reverse task without a worker has no status.
-    let subtask = status.sources.into_iter().flat_map(|source| source.sub_task_status).next().unwrap_or_default();
-    let point = cutover.commit_point.clone().unwrap_or_default();
-    let loss = Box::pin(reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
-
-    let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
-    let mut lines = vec![loss.text];
-    if cutover.has_entered(Step::Reverse) && cutover.programs.iter().any(|it| it.role == Role::SourceTrigger) {
-        lines.push("The source gets the triggers that it had at the cutover.".to_owned());
+/// Probes the target of every cutover that can be rolled back.
+pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> Infallible {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        let state = leading.cluster.local();
+        let records = state.cutovers().filter_map(|record| state.revocable_cutover(&record.cutover.task));
+        let probes: Vec<_> = records.map(|record| Box::pin(probe_target(context, record))).collect();
+        join_all(probes).await;
     }
-    if state.route(&cutover.task).is_some_and(|route| !route.proxies.is_empty()) {
-        lines.push("The proxies will close their sessions, and send new ones to the source.".to_owned());
-    }
-    if !loss.is_target_alive {
-        if *cause == Cause::Abandoned {
-            return Err(DriverProblem::DeadTarget { target: record.target_address.clone() }.into());
-        }
-        lines.push("DM cannot block the target: keep the application away from it if it returns.".to_owned());
-        return Ok(lines.join("\n"));
-    }
-    if config.is_some() {
-        lines.push(format!("To go back without a loss, run `dmctl cutover {back}` instead."));
-    } else if cutover.check_reverse().is_ok() {
-        lines.push(format!(
-            "To go back without a loss, run `dmctl cutover reverse {task}` and `dmctl cutover {back}` instead."
-        ));
-    }
-    if *cause == Cause::Abandoned {
-        lines.push(format!(
-            "The task will replicate again. Rows that were changed in the target become differences, which \
-             `dmctl validation repair {task} --all` overwrites."
-        ));
-    }
-    lines.push("DM does not block the target: stop the application's writes to it first.".to_owned());
-    Ok(lines.join("\n"))
 }
 
-fn migration(context: &Context, record: &CutoverRecord) -> Result<Migration> {
+/// Tries to log in to the target for a few seconds, and notes the result for the status.
+pub(super) async fn probe_target(context: &Context, record: &CutoverRecord) {
+    let (Cutover { task, id, commit_point: Some(point), .. }, Ok(migration)) =
+        (&record.cutover, migration(context, record))
+    else {
+        return;
+    };
+    let loss = Box::pin(reverse::possible_loss(&migration, point, None)).await;
+    context.cutovers.note_target(task, *id, loss.is_target_alive);
+}
+
+/// The servers of the record's task, which need not exist any more.
+pub(super) fn migration(context: &Context, record: &CutoverRecord) -> Result<Migration> {
     let cutover = &record.cutover;
     Ok(run::migration(context, &cutover.task, &record.subtasks, cutover.options.clone(), watch::Sender::default())?)
 }

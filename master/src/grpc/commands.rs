@@ -25,7 +25,7 @@ use crate::{
         validation,
     },
     authorization::{Caller, Role, Rpc},
-    cutover::{requests as cutover, statements},
+    cutover::{requests as cutover, rollback, statements},
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
@@ -104,6 +104,8 @@ commands! {
     // scripts contain password hashes, so viewers get only the status
     CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse = cutover::check;
     StartCutover Admin write start_cutover(StartCutoverRequest) -> CutoverResponse = cutover::start;
+    CheckRollback Admin write check_rollback(CheckRollbackRequest) -> CheckCutoverResponse = rollback::check;
+    Rollback Admin write rollback(RollbackRequest) -> CutoverResponse = rollback::start;
     OperateCutover Admin write operate_cutover(OperateCutoverRequest) -> CutoverResponse = cutover::operate;
     FollowCutover Admin write follow_cutover(FollowCutoverRequest) -> CutoverResponse = cutover::follow;
     ListCutovers Viewer read list_cutovers(ListCutoversRequest) -> ListCutoversResponse = cutover::list;

@@ -154,8 +154,8 @@ plain_responses! {
     RepairValidationRequest => RepairValidationResponse,
     ValidationReportRequest => ValidationReportResponse,
     CheckStatementsRequest | GetStatementCheckRequest => StatementCheckResponse,
-    CheckCutoverRequest => CheckCutoverResponse,
-    StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest => CutoverResponse,
+    CheckCutoverRequest | CheckRollbackRequest => CheckCutoverResponse,
+    StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest | RollbackRequest => CutoverResponse,
     ListCutoversRequest => ListCutoversResponse,
 }
 

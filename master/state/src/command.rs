@@ -9,6 +9,7 @@
 use std::fmt;
 
 use dm_access::{Change, Role};
+use dm_cutover_machine::Event;
 use dm_model::{Revision, UnixMillis};
 use dm_shard::Unlock;
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub use crate::apply::{
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
 /// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
 /// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock, and the lock's rules for partitions.
-/// 8: the ids of findings.
+/// 8: the ids of findings, and rollbacks.
 pub const COMMAND_VERSION: u32 = 8;
 
 /// The content of a log entry with a command.
@@ -194,7 +195,9 @@ impl Command {
             || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
         let has_finding_ids = matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids())
             || matches!(self, Self::BeginCutover(it) if !it.options.accepted.is_empty());
-        if has_finding_ids {
+        let is_rollback = matches!(self, Self::BeginCutover(it) if it.options.rollback.is_some())
+            || matches!(self, Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. }));
+        if has_finding_ids || is_rollback {
             8
         } else if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
             7

@@ -51,6 +51,7 @@ pub enum Request {
     CheckCutover(pb::CheckCutoverRequest),
     StartCutover(pb::StartCutoverRequest),
     OperateCutover(pb::OperateCutoverRequest),
+    Rollback(pb::RollbackRequest),
     TransferLeader(pb::TransferLeaderRequest),
     DrainWorker(pb::DrainWorkerRequest),
     TransferSource(pb::TransferSourceRequest),
@@ -221,8 +222,8 @@ impl Action {
             Request::OperateTable(pb::OperateTableRequest { dry_run, .. })
             | Request::Throttle(pb::ThrottleRequest { dry_run, .. })
             | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
+            | Request::Rollback(pb::RollbackRequest { dry_run, .. })
             | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,
-            Request::OperateCutover(pb::OperateCutoverRequest { confirmed, .. }) if *confirmed => *confirmed = false,
             _ => return None,
         }
         Some(request)

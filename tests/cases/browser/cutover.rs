@@ -96,7 +96,7 @@ async fn cut_over(it: &Fixture) -> Result<()> {
     page.audit("cutover-report").await?;
 
     page.open(TAB).await?;
-    page.follow("[data-action='cutover --fall-back']").await?;
+    page.follow("[data-action='rollback --method=discard']").await?;
     page.text("[data-details] li").await?;
     ensure!(is_blocked(&it.sources[0]).await?);
     page.open("").await?;
@@ -108,11 +108,9 @@ async fn go_back(it: &Fixture) -> Result<()> {
     let (page, source) = (&it.page, &it.sources[0]);
     it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
     page.follow("[data-migration=billing] a").await?;
-    page.follow("[data-way-back]").await?;
-    check(page).await?;
-    page.follow("[data-action=cutover]").await?;
+    page.follow("[data-action=rollback]").await?;
     page.follow("[data-confirm]").await?;
-    page.text("[data-cutover='Cut over']").await?;
+    page.text("[data-cutover='Rolled back']").await?;
     ensure!(!is_blocked(source).await? && is_blocked(&it.target).await?);
     assert_eq!(source.number("SELECT COUNT(*) FROM billing.invoices").await?, 101);
 

@@ -106,11 +106,11 @@ async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> 
     let overview = client.until(OVERVIEW, "data-cutover=\"Cut over\"").await?;
     overview.expect_none(&["data-task"])?;
     let finished = client.until(&tab(""), "The task is stopped").await?;
-    finished.expect(&["data-item=\"data\"", "data-action=\"cutover --abandon\""])?;
+    finished.expect(&["data-item=\"data\"", "data-action=\"rollback --method=discard\""])?;
     client.get(&finished.link("data-report")?).await?.expect(&["app.shard_1"])?;
 
-    client.execute(&tab("cutover"), "cutover --abandon").await?;
-    client.until(&tab("cutover"), "data-cutover=\"Abandoned\"").await?;
+    client.execute(&tab("cutover"), "rollback --method=discard").await?;
+    client.until(&tab("cutover"), "data-cutover=\"Rolled back\"").await?;
     client.until(OVERVIEW, REPLICATING).await.map(drop)
 }
 

@@ -62,9 +62,14 @@ impl Environment {
 
     /// Starts a cutover or a dry run with fresh results of validation. Exactly the findings with `codes` must block it.
     pub(crate) async fn cutover(&self, arguments: &str, codes: &[u64]) -> Result<Value> {
+        self.move_application(&format!("cutover {arguments}"), codes).await
+    }
+
+    /// As [`Self::cutover`], but `arguments` begin with `cutover` or `rollback`.
+    pub(crate) async fn move_application(&self, arguments: &str, codes: &[u64]) -> Result<Value> {
         let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
         let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
-        let line = format!("cutover {arguments} --recompare {quiet_time} {timeout}");
+        let line = format!("{arguments} --recompare {quiet_time} {timeout}");
         let report = self.json(&line).await?;
         let found: Vec<u64> = blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
         ensure!(found == codes && report["result"] == codes.is_empty(), "{line}: {report}");

@@ -1,4 +1,4 @@
-//! The way back: the reverse task, adding it later, chains, `--abandon` and `--fall-back`. `migrate/grants.rs` checks
+//! Rollbacks by the reverse task and by discarding; adding that task later; chains. `migrate/grants.rs` checks
 //! which tables and databases it covers.
 
 use anyhow::{Context, Result, ensure};
@@ -40,9 +40,9 @@ async fn converges(env: &Environment, source: &Server) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     let mut env = migrate_from_mysql().await?;
-    let there = ("lib", &env.target, "moved");
-    for (n_books, (task, server, db)) in (2..).zip([there, ("lib-back", &env.mysql, "lib"), there]) {
-        env.cutover(&format!("{task} {ACROSS_FLAVORS}"), &[]).await?;
+    let there = ("cutover", &env.target, "moved");
+    for (n_books, (verb, server, db)) in (2..).zip([there, ("rollback", &env.mysql, "lib"), there]) {
+        env.move_application(&format!("{verb} lib {ACROSS_FLAVORS}"), &[]).await?;
         server.execute(&[&format!("CALL {db}.add_book({n_books})")]).await?;
         ensure!(server.number(&format!("SELECT {db}.twice(n) FROM {db}.a_count")).await? == 2 * n_books);
         ensure!(server.number(&format!("SELECT COUNT(*) FROM {db}.audit")).await? == n_books);
@@ -51,15 +51,19 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     ensure!(env.file("lib-validation.html")?.contains("audit"));
     ensure!(env.file("lib-validation.html")? != env.file("lib-validation-2.html")?);
     ensure!(env.cluster.dmctl().json(&["start-task", "given.yaml"]).await?.to_string().contains("61600"));
-    refuses(&env, "cutover lib --abandon --yes", "reverse task has been started").await?;
-    refuses(&env, "cutover lib --fall-back", "dmctl cutover lib-back").await?;
+    refuses(&env, "cutover lib-back", "dmctl rollback lib").await?;
+    refuses(&env, "rollback lib --method discard", "To lose nothing").await?;
     converges(&env, &env.mysql).await?;
     ensure!(env.mysql.number(ENABLED_EVENTS).await? == 0);
 
     env.target.kill();
-    let loss = refuses(&env, "cutover lib --fall-back", "The target does not answer").await?;
+    let status = env.json("cutover status lib").await?["cutover"].take();
+    ensure!(status["summary"].to_string().contains("dmctl rollback lib"), "{status}");
+    ensure!(!status["nextSteps"].to_string().contains("the application to"), "{status}");
+    refuses(&env, "rollback lib --method reverse", "61582").await?;
+    let loss = refuses(&env, "rollback lib", "The target does not answer").await?;
     ensure!(loss.contains("lib-back has applied the target's binlog up to") && loss.contains("--yes"), "{loss}");
-    succeeds(&env, "cutover lib --fall-back --yes").await?;
+    succeeds(&env, "rollback lib --yes").await?;
     env.mysql.execute(&["CALL lib.add_book(5)"]).await?;
     ensure!(env.mysql.number("SELECT COUNT(*) FROM lib.audit").await? == 5);
     ensure!(env.mysql.number(ENABLED_EVENTS).await? == 1);
@@ -92,7 +96,7 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     ensure!(!application_writes(&env.maria, "lib").await?);
     refuses(env, "cutover reverse lib", "reverse task has been started").await?;
 
-    env.cutover("lib-back", &[]).await?;
+    env.move_application("rollback lib", &[]).await?;
     ensure!(application_writes(&env.maria, "lib").await? && !application_writes(&env.target, "moved").await?);
     env.maria.execute_as_root(&["INSERT INTO lib.visit (n) VALUES (100)"]).await?;
     converges(env, &env.maria).await?;
@@ -116,7 +120,7 @@ async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<
         })
         .await?;
         env.target.kill();
-        succeeds(env, "cutover lib --fall-back --yes").await
+        succeeds(env, "rollback lib --yes").await
     };
     let (cutover, ()) = tokio::try_join!(dmctl.run(&["cutover", "lib"]), fall_back)?;
     ensure!(cutover.code == Some(1) && application_writes(&env.maria, "lib").await?, "{cutover:?}");
@@ -133,12 +137,12 @@ async fn is_abandoned_after_a_purge(env: &Environment) -> Result<()> {
     refuses(env, "cutover reverse lib", "61581").await?;
 
     env.target.freeze()?;
-    let refusal = refuses(env, "cutover lib --abandon --yes", "61582").await;
+    let refusal = refuses(env, "rollback lib", "No task will replicate").await;
     env.target.thaw()?;
     refusal?;
-    refuses(env, "cutover lib --abandon", "every write to the target since the cutover is lost").await?;
+    refuses(env, "rollback lib --method discard", "every write to the target since the cutover is lost").await?;
     ensure!(!application_writes(&env.maria, "lib").await?);
-    succeeds(env, "cutover lib --abandon --yes").await?;
+    succeeds(env, "rollback lib --method discard --yes").await?;
     ensure!(env.json("cutover lib --dry-run --recompare").await?.to_string().contains("60544"));
     env.cluster.dmctl().ok(&["validation", "repair", "lib", "--all"]).await?;
     converges(env, &env.maria).await?;

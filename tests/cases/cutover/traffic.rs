@@ -75,7 +75,11 @@ impl Shop {
 
     /// Returns the answer of `dmctl cutover`, which must exit with `code`.
     async fn cutover(&self, arguments: &[&str], commands: &[&str], code: i32) -> Result<Value> {
-        let output = self.cluster.dmctl().run(&[&["cutover"], arguments, commands].concat()).await?;
+        self.run(&[&["cutover"], arguments].concat(), commands, code).await
+    }
+
+    async fn run(&self, words: &[&str], commands: &[&str], code: i32) -> Result<Value> {
+        let output = self.cluster.dmctl().run(&[words, commands].concat()).await?;
         let answer = output.answer()?;
         ensure!(output.code == Some(code) && answer["result"] == (code == 0), "{}{}", output.stderr, output.stdout);
         Ok(answer)
@@ -170,10 +174,7 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
 
 #[tokio::test]
 async fn the_switch_is_retried_and_never_undone() -> Result<()> {
-    let master_sections = "[cutover.shop-back]\npause-command = 'sh record pause'\n\
-                           switch-command = 'sh record switch $DM_TARGET_PORT'\nresume-command = 'sh record resume'";
-    let shop = Shop::start(Options { n_masters: 1, master_sections: master_sections.into(), ..Options::default() });
-    let shop = shop.await?;
+    let shop = Shop::start(Options { n_masters: 1, ..Options::default() }).await?;
     let [there, back] = [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
 
     let mut dmctl = shop.hold("switch").await?;
@@ -191,10 +192,23 @@ async fn the_switch_is_retried_and_never_undone() -> Result<()> {
     ensure!(shop.cutover(&["continue", "shop"], &RECORDED, 0).await?["cutover"]["stage"] == "Done");
     shop.has_run(&[&there, &there, "resume"])?;
 
-    // The master's configuration has the commands for the way back.
-    shop.cutover(&["shop-back"], &RECORDED, 1).await?;
+    shop.run(&["rollback", "shop", "--method=discard", "--yes"], &RECORDED, 0).await?;
+    shop.has_run(&[&back, "resume"])
+}
+
+#[tokio::test]
+async fn one_section_of_the_masters_configuration_serves_cutover_and_rollback() -> Result<()> {
+    let master_sections = "[cutover.shop]\npause-command = 'sh record pause'\n\
+                           switch-command = 'sh record switch $DM_TARGET_PORT'\nresume-command = 'sh record resume'";
+    let shop = Shop::start(Options { n_masters: 1, master_sections: master_sections.into(), ..Options::default() });
+    let shop = shop.await?;
+    let [there, back] = [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
+    shop.cutover(&["shop"], &[], 0).await?;
+    shop.has_run(&["pause", &there, "resume"])?;
+
+    shop.run(&["rollback", "shop"], &RECORDED, 1).await?;
     shop.touch("fail-switch")?;
-    shop.cutover(&["shop-back"], &[], 0).await?;
+    shop.run(&["rollback", "shop"], &[], 0).await?;
     shop.has_run(&["pause", &back, &back, "resume"])?;
     shop.replicates(1).await
 }
@@ -241,8 +255,12 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     let operator = async {
         tokio::time::timeout(LIMIT, acknowledged.changed()).await??;
         let (source, target) = (shop.source.port(), shop.target.port());
-        for (arguments, side) in [(&["rehearse", "shop"][..], source), (&["shop"], target), (&["shop-back"], source)] {
-            shop.cutover(arguments, &commands.each_ref().map(String::as_str), 0).await?;
+        for (arguments, side) in [
+            (&["cutover", "rehearse", "shop"][..], source),
+            (&["cutover", "shop"], target),
+            (&["rollback", "shop"], source),
+        ] {
+            shop.run(arguments, &commands.each_ref().map(String::as_str), 0).await?;
             ensure!(Conn::new(proxy.clone()).await?.query_first("SELECT @@port").await? == Some(side));
             let n_before = acknowledged.borrow().len();
             tokio::time::timeout(LIMIT, acknowledged.wait_for(|ids| ids.len() > n_before + 10)).await??;

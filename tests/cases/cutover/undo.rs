@@ -1,4 +1,4 @@
-//! A cutover that reaches its limit, or loses dmctl or its master, before and after the commit point.
+//! A cutover or rollback that reaches its limit, or loses dmctl or its master, before and after the commit point.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, process::Process, wait};
@@ -17,7 +17,11 @@ async fn reader(server: &Server, table: &str) -> Result<Conn> {
 
 /// Starts a cutover, and returns dmctl when the cutover waits for the [`reader`] in `server`.
 async fn begin(env: &Environment, server: &Server) -> Result<Process> {
-    let line = format!("--master-addr={} cutover lib --max-downtime 80s", env.cluster.master_addrs().join(","));
+    stall(env, "cutover", server).await
+}
+
+async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process> {
+    let line = format!("--master-addr={} {verb} lib --max-downtime 80s", env.cluster.master_addrs().join(","));
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let dmctl = Process::start(env.folder.path(), &format!("dmctl-{}", rand::random::<u32>()), "dmctl", &args, &[])?;
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
@@ -146,7 +150,7 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     let leader = env.cluster.wait_leader(SOON).await?;
     env.cluster.process(&leader)?.kill()?;
     held.query_drop("COMMIT").await.context("end the reader")?;
-    exits(dmctl, 0, "dmctl cutover lib-back")?;
+    exits(dmctl, 0, "dmctl rollback lib")?;
     ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
     converges(&env).await?;
     ensure!(
@@ -158,9 +162,39 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     wait::until("the RENAME", SOON, || async { env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some) })
         .await?;
     env.target.kill();
-    let report = env.json("cutover lib --fall-back --yes").await?;
+    let report = env.json("rollback lib --yes").await?;
     ensure!(report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605, "{report}");
     env.maria.execute(&["RENAME TABLE lib.volume TO lib.book"]).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_is_repeated() -> Result<()> {
+    let mut env = start(1).await?;
+    env.cutover("lib", &[]).await?;
+    env.cluster.dmctl().ok(&["pause-task", "lib-back"]).await?;
+    ensure!(application_writes(&env.target, "moved").await?);
+    env.move_application("rollback lib --max-downtime 1ms", &[62426]).await?;
+    ensure!(env.cluster.dmctl().json(&["query-status", "lib-back"]).await?["result"] == true, "something was changed");
+
+    // The rows are repaired and the target is blocked when the former source's trigger waits for this reader.
+    let mut held = reader(&env.maria, "lib.book").await?;
+    let dmctl = stall(&env, "rollback", &env.maria).await?;
+    ensure!(!application_writes(&env.target, "moved").await?);
+    env.cluster.process("master1")?.kill()?;
+    env.cluster.start_master("master1")?;
+    held.query_drop("COMMIT").await?;
+    exits(dmctl, 1, "leader-changed")?;
+    ensure!(application_writes(&env.target, "moved").await? && !application_writes(&env.maria, "lib").await?);
+    let refusal = env.json("rollback lib --method discard --yes").await?;
+    ensure!(refusal["msg"].to_string().contains("62425"), "{refusal}");
+
+    let report = env.move_application("rollback lib", &[]).await?;
+    ensure!(report["cutover"]["rollback"] == "compare", "{report}");
+    ensure!(report["cutover"]["nextSteps"].to_string().contains("--start-over"), "{report}");
+    converges(&env).await?;
+    ensure!(application_writes(&env.maria, "lib").await? && !application_writes(&env.target, "moved").await?);
+    ensure!(env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 4, "the trigger has not returned");
     Ok(())
 }

@@ -83,7 +83,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let mut cutover = stalls_at(&shop, "Start the reverse task", read).await?;
     run.stop(Signal::SIGKILL).await?;
     reader.query_drop("ROLLBACK").await?;
-    let run = shop.migrate(LINE)?.prints("The cutover is complete").await?.prints("cutover shop-back").await?;
+    let run = shop.migrate(LINE)?.prints("The cutover is complete").await?.prints("rollback shop").await?;
     ensure!(cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     shop.same("log").await?;

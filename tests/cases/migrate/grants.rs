@@ -57,11 +57,11 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
 }
 
 /// Moves the application, and lets it add the user `id`, which must reach the other server once.
-async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
-    let (from, to) = if task == "shop" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
+async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
+    let (from, to) = if verb == "cutover" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
     let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
     log_in(from).await?.query_drop("SELECT name FROM shop.users WHERE id = 1").await?;
-    let report = shop.dmctl().ok(&["cutover", task, "--accounts", "app"]).await?;
+    let report = shop.dmctl().ok(&[verb, "shop", "--accounts", "app"]).await?;
     let text = report.to_string();
     ensure!(!text.contains("GRANT") && text.contains("from the performance_schema"), "{text}");
     // `performance_schema` also has this test's own statements, such as DDL.
@@ -84,7 +84,7 @@ async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
 async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
     let line = "mysql://mover@SRC/shop* mysql://mover@DST --exclude history";
     let (shop, run) = migrate(Version::MARIADB_10_11, line).await?;
-    cut_over(&shop, "shop", 3).await?;
+    cut_over(&shop, "cutover", 3).await?;
     // What `mysqldump --no-data shop history | mysql target` runs, and a database that the pattern matches.
     shop.target
         .execute_as_root(&[
@@ -101,7 +101,7 @@ async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
     shop.refuses(&format!("{line} --take-over --state-dir=other"), "the task was cut over")?;
     let _run = shop.migrate(line)?.prints("shop-back").await?;
 
-    cut_over(&shop, "shop-back", 4).await?;
+    cut_over(&shop, "rollback", 4).await?;
     contents::same((&shop.target, "shop_new"), (&shop.source, "shop_new")).await?;
     ensure!(shop.source.number("SELECT COUNT(*) FROM shop.history").await? == 1);
     ensure!(
@@ -114,9 +114,9 @@ async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
 async fn one_round_is_enough_for_mysql() -> Result<()> {
     let (shop, _run) =
         migrate(Version::MYSQL_8_4, "mysql://mover@SRC/shop mysql://mover@DST --exclude history").await?;
-    cut_over(&shop, "shop", 3).await?;
-    cut_over(&shop, "shop-back", 4).await?;
-    cut_over(&shop, "shop", 5).await?;
+    cut_over(&shop, "cutover", 3).await?;
+    cut_over(&shop, "rollback", 4).await?;
+    cut_over(&shop, "cutover", 5).await?;
 
     // It would drop the only copy of `history`.
     shop.target.execute_as_root(&["DROP DATABASE shop"]).await?;

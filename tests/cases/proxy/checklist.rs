@@ -39,14 +39,14 @@ async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked(
     let mut proxied = connect(&proxy).await?;
     let first_id = connection_id(&mut proxied).await?;
     for (arguments, from, to) in [
-        ("shop --block accounts", &shop.source, &shop.target),
-        ("shop-back --block server", &shop.target, &shop.source),
+        ("cutover shop --block accounts", &shop.source, &shop.target),
+        ("rollback shop --block server", &shop.target, &shop.source),
     ] {
         let direct = || Conn::new(from.opts_as("app", PASSWORD));
         // On the way back, this one cannot log in to the other side before the commit point.
         let (mut newcomer, mut bypasser) = (connect(&proxy).await?, direct().await?);
         bypasser.query_drop(format!("{WRITE}; BEGIN; {WRITE}")).await?;
-        let report = shop.cutover(arguments).await?;
+        let report = shop.move_application(arguments).await?;
         let named = format!(": connection {} of app from ", bypasser.id());
         finds(&report, &[(61928, "warning", &named), (61929, "warning", &named)])?;
         ensure!(findings(&report).iter().all(|it| it["msg"].to_string().matches(" of app").count() == 1), "{report}");

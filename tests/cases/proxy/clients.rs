@@ -66,8 +66,8 @@ async fn notice_nothing(source: Version, target: Version, n_cutovers: usize, fla
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &own).await?;
     let mut clients = launcher.start_all(&shop.source, proxy.port).await?;
 
-    for (task, server) in [("shop", &shop.target), ("shop-back", &shop.source)].into_iter().cycle().take(n_cutovers) {
-        shop.cutover(&format!("{task} {flags}")).await?;
+    for (verb, server) in [("cutover", &shop.target), ("rollback", &shop.source)].into_iter().cycle().take(n_cutovers) {
+        shop.move_application(&format!("{verb} shop {flags}")).await?;
         write_to(&mut clients, server).await.with_context(|| proxy.process.log_tail(20))?;
     }
 

@@ -12,13 +12,13 @@ use crate::{
 async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<()> {
     let (mut application, mut idle) = (Application::start(proxies), connect(proxies[0]).await?);
     application.writes_to(&shop.source).await?;
-    let there = ("shop", &shop.source, &shop.target);
-    for (task, from, to) in [there, ("shop-back", &shop.target, &shop.source), there] {
-        shop.cutover(&format!("{task} {flags}")).await?;
+    let there = ("cutover", &shop.source, &shop.target);
+    for (verb, from, to) in [there, ("rollback", &shop.target, &shop.source), there] {
+        shop.move_application(&format!("{verb} shop {flags}")).await?;
         application.writes_to(to).await?;
         let bypass =
             async { Conn::new(from.opts_as("app", PASSWORD)).await?.query_drop("DELETE FROM shop.totals").await };
-        ensure!(bypass.await.is_err(), "the former source of {task} is writable");
+        ensure!(bypass.await.is_err(), "the server that the {verb} has left is writable");
     }
     ensure!(is_on(&mut idle, &shop.target).await?);
     application.finish(&[&shop.target, &shop.source]).await

@@ -89,7 +89,12 @@ impl Shop {
 
     /// A cutover that must succeed, with limits for a loaded machine. `arguments` begin with the task.
     pub(crate) async fn cutover(&self, arguments: &str) -> Result<Value> {
-        let line = format!("cutover {arguments} --max-hold 10s --max-downtime 60s --timeout 80s");
+        self.move_application(&format!("cutover {arguments}")).await
+    }
+
+    /// As [`Self::cutover`], but `arguments` begin with `cutover` or `rollback`.
+    pub(crate) async fn move_application(&self, arguments: &str) -> Result<Value> {
+        let line = format!("{arguments} --max-hold 10s --max-downtime 60s --timeout 80s");
         let mut dmctl = Command::new(binary("dmctl")?);
         let words: Vec<&str> = line.split_whitespace().collect();
         let words = self.cluster.dmctl().with_finding_ids(&words).await?;

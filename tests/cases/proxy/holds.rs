@@ -37,10 +37,10 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
     application.finish(&[&shop.target, &shop.source]).await?;
 
     slow.query_drop("CREATE TEMPORARY TABLE cart (id INT)").await?;
-    let report = shop.json("cutover shop-back --accept-items=proxies --max-hold 100ms --max-downtime 1s").await?;
+    let report = shop.json("rollback shop --accept-items=proxies --max-hold 100ms --max-downtime 1s").await?;
     ensure!(report["cutover"]["cause"] == "timed-out", "{report}");
     slow.query_drop("SELECT * FROM cart").await?;
-    let report = shop.ok("cutover shop-back --close-sessions --max-downtime 90s").await?;
+    let report = shop.ok("rollback shop --close-sessions --max-downtime 90s").await?;
     ensure!(report["cutover"]["findings"][0]["code"] == 61905 && slow.ping().await.is_err(), "{report}");
     Ok(())
 }
@@ -49,7 +49,7 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
 async fn the_source_is_opened_only_when_every_proxy_has_left_the_target() -> Result<()> {
     let shop = Shop::start().await?;
     let (heard, frozen) = tokio::try_join!(shop.proxy("heard"), shop.proxy("frozen"))?;
-    for (flags, undo) in [("--no-reverse", "--abandon"), ("--reverse", "--fall-back")] {
+    for flags in ["--no-reverse", "--reverse"] {
         let mut session = connect(&heard).await?;
         shop.cutover(&format!("shop {flags}")).await?;
         ensure!(is_on(&mut session, &shop.target).await?);
@@ -59,8 +59,7 @@ async fn the_source_is_opened_only_when_every_proxy_has_left_the_target() -> Res
             ensure!(session.ping().await.is_err());
             frozen.process.signal(Signal::SIGCONT)
         };
-        let line = format!("cutover shop {undo} --yes");
-        tokio::try_join!(shop.ok(&line), thaw)?;
+        tokio::try_join!(shop.ok("rollback shop --method discard --yes"), thaw)?;
         for proxy in [&heard, &frozen] {
             ensure!(is_on(&mut connect(proxy).await?, &shop.source).await?);
         }

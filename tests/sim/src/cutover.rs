@@ -66,16 +66,18 @@ pub enum Mutant {
     OneReportSuffices,
     /// The leader removes a proxy that does not report.
     RemovesSilentProxy,
-    /// A fall-back does not wait until the proxies have left the target.
+    /// A discard does not wait until the proxies have left the target.
     NoRecall,
+    /// A rollback by comparison relies on its first pass.
+    NoFinalRepair,
 }
 
 /// How the application reaches the servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Path {
-    /// Two thirds of the seeds have one source, the others two or three.
+    /// Two thirds of the seeds have one source, the others two or three. Some runs end with a discard under faults.
     Direct,
-    /// Also through two proxies. The run ends with a fall-back.
+    /// Also through two proxies. The run ends with a discard.
     Proxies,
 }
 
@@ -87,6 +89,10 @@ pub struct Coverage {
     pub n_commits: usize,
     /// Those of the commits that moved the application back.
     pub n_commits_back: usize,
+    /// Those of the commits back that followed a comparison.
+    pub n_commits_compared: usize,
+    /// Rollbacks with the method `discard`.
+    pub n_discards: usize,
     /// Those of the commits that had several sources.
     pub n_commits_merged: usize,
     pub n_undos: usize,

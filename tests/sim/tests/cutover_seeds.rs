@@ -27,16 +27,23 @@ fn run_seeds(path: Path) -> Coverage {
     coverage
 }
 
+fn has_every_method_of_rollback(coverage: &Coverage) {
+    let n_reversed = coverage.n_commits_back - coverage.n_commits_compared;
+    assert!(![n_reversed, coverage.n_commits_compared, coverage.n_discards].contains(&0), "{coverage:?}");
+}
+
 #[test]
 fn no_seed_breaks_an_invariant_of_the_cutover() {
-    let Coverage { n_commits_back, n_commits_merged, n_undos, n_late_statements, .. } = run_seeds(Path::Direct);
-    assert!(![n_commits_back, n_commits_merged, n_undos, n_late_statements].contains(&0));
+    let coverage = run_seeds(Path::Direct);
+    assert!(![coverage.n_commits_merged, coverage.n_undos, coverage.n_late_statements].contains(&0));
+    has_every_method_of_rollback(&coverage);
 }
 
 #[test]
 fn no_seed_breaks_an_invariant_of_the_proxies() {
-    let Coverage { n_commits_back, n_undos, n_repeated_holds, n_moves, .. } = run_seeds(Path::Proxies);
-    assert!(![n_commits_back, n_undos, n_repeated_holds, n_moves].contains(&0));
+    let coverage = run_seeds(Path::Proxies);
+    assert!(![coverage.n_undos, coverage.n_repeated_holds, coverage.n_moves].contains(&0));
+    has_every_method_of_rollback(&coverage);
 }
 
 #[test]
@@ -54,6 +61,7 @@ fn every_mutant_of_the_cutover_breaks_its_invariant() {
         (Mutant::ResumeBeforeDrop, ExactlyOnce),
         (Mutant::ReverseFromNow, ExactlyOnce),
         (Mutant::StaleTaskList, ExactlyOnce),
+        (Mutant::NoFinalRepair, ExactlyOnce),
         (Mutant::ReleaseAfterReport, Unnoticed),
         (Mutant::ObeysDeposedLeader, Unnoticed),
         (Mutant::RemembersSide, ProxiesAgree),

@@ -72,16 +72,16 @@ async fn move_repeatedly(
     sleep(STAY).await;
     writeln!(out, "  before the first cutover: longest stall {:.0?}", application.longest_stall.take())?;
     let [source, target] = &deployment.servers;
-    for (task, server) in [("app", target), ("app-back", source)].into_iter().cycle().take(n_cutovers) {
+    for (verb, server) in [("cutover", target), ("rollback", source)].into_iter().cycle().take(n_cutovers) {
         let began = Instant::now();
-        let report = cut_over(&deployment.cluster, task, flags).await?;
+        let report = cut_over(&deployment.cluster, verb, flags).await?;
         let took = began.elapsed();
         let port = server.number("SELECT @@port").await?;
         ensure!(witness.query_first("SELECT @@port").await? == Some(port), "the proxy has not changed sides");
         sleep(STAY).await;
         let stall_ms = application.longest_stall.take().as_secs_f64() * 1000.0;
         stalls.push(stall_ms);
-        writeln!(out, "  {task}: longest stall {stall_ms:.0} ms; command {took:.1?}; {}", outage_text(&report))?;
+        writeln!(out, "  {verb}: longest stall {stall_ms:.0} ms; command {took:.1?}; {}", outage_text(&report))?;
     }
     application.is_stopped.set(true);
     Ok(stalls)

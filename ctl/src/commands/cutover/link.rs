@@ -11,12 +11,11 @@ use dm_model::{
     shell_word,
 };
 use dm_proto::{
-    cutover::UndoCause,
     error_text,
     pb::{
-        CheckCutoverRequest, CheckCutoverResponse, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus,
-        FollowCutoverRequest, ListCutoversRequest, OperateCutoverRequest, StartCutoverRequest,
-        master_client::MasterClient,
+        CheckCutoverRequest, CheckCutoverResponse, CheckRollbackRequest, CutoverOp, CutoverResponse, CutoverStage,
+        CutoverStatus, FollowCutoverRequest, ListCutoversRequest, OperateCutoverRequest, RollbackRequest,
+        StartCutoverRequest, master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -84,19 +83,39 @@ impl<'a> Link<'a> {
         anyhow!(report.with_cause(reason).with_workaround(fix).to_string())
     }
 
-    /// The task's last cutover.
+    /// The task's last cutover or rollback.
     pub(super) async fn last(&mut self) -> Result<Option<CutoverStatus>> {
         let request = ListCutoversRequest { task: self.task.clone() };
         Ok(self.read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await).await?.cutovers.pop())
     }
 
-    pub(super) async fn check(&mut self, request: CheckCutoverRequest) -> Result<CheckCutoverResponse> {
-        self.read(self.globals.rpc_timeout, async |it| it.check_cutover(request.clone()).await).await
+    /// `rollback`: the method, if it is a rollback that is checked.
+    pub(super) async fn check(
+        &mut self,
+        request: CheckCutoverRequest,
+        rollback: Option<&str>,
+    ) -> Result<CheckCutoverResponse> {
+        let limit = self.globals.rpc_timeout;
+        let Some(method) = rollback else {
+            return self.read(limit, async |it| it.check_cutover(request.clone()).await).await;
+        };
+        let CheckCutoverRequest { task, options, compare } = request;
+        let request = CheckRollbackRequest { task, options, method: method.to_owned(), compare };
+        self.read(limit, async |it| it.check_rollback(request.clone()).await).await
     }
 
-    /// What an unconfirmed `request` may lose.
-    pub(super) async fn possible_loss(&mut self, request: OperateCutoverRequest) -> Result<String> {
-        Ok(self.read(SLOW_LIMIT, async |it| it.operate_cutover(request.clone()).await).await?.msg)
+    /// The method that `request` would use, what it would do, and the task's last cutover.
+    pub(super) async fn plan_rollback(&mut self, request: RollbackRequest) -> Result<CutoverResponse> {
+        let request = RollbackRequest { dry_run: true, ..request };
+        self.read(self.globals.rpc_timeout, async |it| it.rollback(request.clone()).await).await
+    }
+
+    /// `request` has the ID of the task's last cutover.
+    pub(super) async fn roll_back(&mut self, request: RollbackRequest) -> Result<CutoverStatus> {
+        let has_effect = |last: Option<&CutoverStatus>| last.is_some_and(|it| it.id > request.id || it.is_taken_back());
+        let limit = self.globals.rpc_timeout;
+        let status = self.change(limit, async |it| it.rollback(request.clone()).await, has_effect).await?;
+        status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
     /// The status with scripts and commands. It is tried once, and needs the role `admin`.
@@ -121,7 +140,7 @@ impl<'a> Link<'a> {
 
     /// Returns the status after the operation, unless the record is gone.
     pub(super) async fn operate(&mut self, request: OperateCutoverRequest) -> Result<Option<CutoverStatus>> {
-        let is_slow = matches!(request.op(), CutoverOp::AbandonCutover | CutoverOp::FallBack | CutoverOp::AddReverse);
+        let is_slow = request.op() == CutoverOp::AddReverse;
         let send = async |it: &mut Master| it.operate_cutover(request.clone()).await;
         self.change(if is_slow { SLOW_LIMIT } else { QUICK_LIMIT }, send, |last| has_effect(&request, last)).await
     }
@@ -236,8 +255,6 @@ fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> 
             matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone) && !status.is_taken_back()
         }
         CutoverOp::ContinueCutover => !status.needs_decision,
-        CutoverOp::AbandonCutover => status.cause() == Some(UndoCause::Abandoned),
-        CutoverOp::FallBack => status.cause() == Some(UndoCause::FellBack),
         CutoverOp::AddReverse => {
             status.steps.iter().any(|step| step.name == Step::Reverse.as_str() && step.has_begun())
         }

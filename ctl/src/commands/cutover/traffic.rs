@@ -110,7 +110,7 @@ impl Traffic<'_> {
 
     fn request(&self, op: CutoverOp, command: TrafficCommand, reason: String) -> OperateCutoverRequest {
         let (task, id, command) = (self.link.task.clone(), self.status.borrow().id, command.as_str().to_owned());
-        OperateCutoverRequest { task, op: op.into(), id, command, reason, confirmed: false }
+        OperateCutoverRequest { task, op: op.into(), id, command, reason }
     }
 
     async fn until_settled(&self, command: TrafficCommand) {
@@ -131,5 +131,6 @@ fn due(status: &CutoverStatus, role: Role) -> Vec<TrafficCommand> {
 
 fn endpoints(task: &str, status: &CutoverStatus) -> Endpoints {
     let source = status.sources.first().map(|source| source.address.clone()).unwrap_or_default();
-    Endpoints { task: task.to_owned(), source, target: status.target.clone() }
+    let endpoints = Endpoints { task: task.to_owned(), source, target: status.target.clone() };
+    if status.is_taken_back() { endpoints.swapped() } else { endpoints }
 }

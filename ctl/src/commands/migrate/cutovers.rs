@@ -1,6 +1,5 @@
 //! What a migration's cutover means for `migrate`: whether the task may be started, and what is shown. Pure.
 
-use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::{Migration, start::Intent};
 use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
@@ -24,13 +23,12 @@ const CUT_OVER: Code = Code::new(
 /// The newest of `cutovers` that moves the application of `migration`, in either direction. A cutover of the same name
 /// with another target belongs to an earlier migration.
 pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Option<CutoverStatus> {
-    let (back, target) = (reverse_name(&migration.name), migration.target.address());
-    let is_ours = |it: &CutoverStatus| {
-        // The servers are recorded with the checklist.
-        (it.target.is_empty() && (it.task == migration.name || it.task == back))
-            || (it.task == migration.name && it.target == target)
-            || (it.task == back && it.sources.iter().any(|source| source.address == target))
+    let target = migration.target.address();
+    let has_target = |it: &CutoverStatus| {
+        if it.is_rollback() { it.sources.iter().any(|source| source.address == target) } else { it.target == target }
     };
+    // The servers are recorded with the checklist.
+    let is_ours = |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
     cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id)
 }
 
@@ -40,9 +38,9 @@ pub(super) fn is_running(cutover: &CutoverStatus) -> bool {
 }
 
 /// Whether a cutover has stopped the migration's task for good.
-pub(super) fn has_ended_task(migration: &Migration, cutover: &CutoverStatus) -> bool {
-    // Only a committed cutover creates the reverse task.
-    cutover.task != migration.name
+pub(super) fn has_ended_task(cutover: &CutoverStatus) -> bool {
+    // Only a committed cutover is rolled back.
+    cutover.is_rollback()
         || cutover.cause() == Some(UndoCause::FellBack)
         || (cutover.stage() == CutoverStage::Done && !cutover.superseded)
 }
@@ -53,7 +51,7 @@ pub(super) fn has_ended_task(migration: &Migration, cutover: &CutoverStatus) -> 
 /// # Errors
 /// `intent` would replicate over what the application writes, or disturb a running cutover.
 pub(super) fn only_shows(migration: &Migration, cutover: &CutoverStatus, intent: Intent) -> Result<bool, Report> {
-    let state = match (is_running(cutover), has_ended_task(migration, cutover), intent) {
+    let state = match (is_running(cutover), has_ended_task(cutover), intent) {
         (false, false, _) | (false, true, Intent::StartOver) => return Ok(false),
         (_, _, Intent::Resume) => return Ok(true),
         (true, _, Intent::TakeOver | Intent::StartOver) => "is being cut over",
@@ -85,7 +83,11 @@ impl CutoverNews {
             let text: Vec<_> =
                 [cutover.summary.clone()].into_iter().chain(advice.map(command)).chain([report]).collect();
             lines.push((
-                if cutover.stage() == CutoverStage::Done { "Cut over" } else { "Cutover" },
+                match (cutover.is_rollback() || cutover.is_taken_back(), cutover.stage() == CutoverStage::Done) {
+                    (true, _) => "Rollback",
+                    (false, true) => "Cut over",
+                    (false, false) => "Cutover",
+                },
                 cutover.summary.clone(),
                 text.join("\n"),
             ));
@@ -144,7 +146,10 @@ mod tests {
             (cutover("shop", "db1", "db2", CutoverStage::Committed), [Some(true), None, None]),
             (cutover("shop", "db1", "db2", CutoverStage::Done), [Some(true), None, Some(false)]),
             (cutover("shop", "db1", "db2", CutoverStage::Undone), [Some(false); 3]),
-            (cutover("shop-back", "db2", "db1", CutoverStage::Undone), [Some(true), None, Some(false)]),
+            (
+                CutoverStatus { rollback: "reverse".into(), ..cutover("shop", "db2", "db1", CutoverStage::Undone) },
+                [Some(true), None, Some(false)],
+            ),
             (cutover("shop", "db1", "elsewhere", CutoverStage::Done), [Some(false); 3]),
         ] {
             let ours = newest(&migration, vec![cutover.clone()]);

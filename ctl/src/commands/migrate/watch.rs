@@ -118,9 +118,7 @@ impl MigrationRun {
 
     /// Whether a cutover has ended the migration's task.
     pub(super) fn is_finished(&self) -> bool {
-        self.cutover
-            .as_ref()
-            .is_some_and(|it| !cutovers::is_running(it) && cutovers::has_ended_task(&self.migration, it))
+        self.cutover.as_ref().is_some_and(|it| !cutovers::is_running(it) && cutovers::has_ended_task(it))
     }
 
     pub(super) async fn refresh_cutover(&mut self, master: &mut Master) -> Result<()> {

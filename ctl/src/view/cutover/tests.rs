@@ -91,7 +91,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
             ..Default::default()
         }],
         target: "db2:3306".into(),
-        next_steps: vec![CutoverAdvice { msg: "To go back:".into(), command: "dmctl cutover shop-back".into() }],
+        next_steps: vec![CutoverAdvice { msg: "To go back:".into(), command: "dmctl rollback shop".into() }],
         ..Default::default()
     };
     let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
@@ -116,7 +116,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
 
         Next steps
           - To go back:
-              dmctl --master-addr dm1:8261 cutover shop-back
+              dmctl --master-addr dm1:8261 rollback shop
 
         The application belongs on the target."#]],
     );

@@ -66,13 +66,10 @@ impl Suspects {
         let others: BTreeSet<&Account> =
             censuses.iter().flat_map(Census::logins).filter(is_application).map(|it| &it.account).collect();
         let with_suspects = all.iter().flat_map(|it| &it.accounts).chain(others.iter().copied()).collect();
-        let task = shell_word(migration.task.as_str());
+        let repeat = migration.command();
         let command = |(case, accounts): (&str, BTreeSet<&Account>)| {
             let names = accounts.iter().map(ToString::to_string).reduce(|all, next| format!("{all},{next}"))?;
-            Some(format!(
-                "# If the application {case}:\ndmctl cutover {task} --dry-run --accounts {}",
-                shell_word(&names)
-            ))
+            Some(format!("# If the application {case}:\n{repeat} --dry-run --accounts {}", shell_word(&names)))
         };
         let cases = [("uses them", with_suspects), ("does not use them", others)];
         let commands = cases.into_iter().filter_map(command).collect::<Vec<_>>().join("\n");

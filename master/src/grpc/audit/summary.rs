@@ -23,6 +23,7 @@ const FLAGS: &[&str] = &[
     "role",
     "proxyTask",
     "mode",
+    "method",
     "budget",
     "settings",
     "skip",
@@ -57,8 +58,6 @@ const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
     ("update_validation", "binlogGTID", "cutover-binlog-gtid"),
     ("update_validation", "binlogPos", "cutover-binlog-pos"),
 ];
-/// Operations that only read unless they are confirmed.
-const NEED_CONFIRMATION: &[&str] = &["operate-cutover abandon-cutover", "operate-cutover fall-back"];
 /// Operations that only read.
 const LISTINGS: &[&str] = &["handle-error list", "operate-schema get-schema"];
 /// dmctl's spelling of a method and its operation. The first matching prefix is replaced.
@@ -101,16 +100,15 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("put-source", "operate-source update"),
     ("handle-error", "binlog"),
     ("check-cutover", "cutover --dry-run"),
+    ("check-rollback", "rollback --dry-run"),
     ("start-cutover", "cutover"),
     ("follow-cutover", "cutover status"),
     ("operate-cutover abort-cutover", "cutover abort"),
     ("operate-cutover continue-cutover", "cutover continue"),
     ("operate-cutover forget-cutover", "cutover forget"),
-    ("operate-cutover abandon-cutover", "cutover --abandon"),
     ("operate-cutover add-reverse", "cutover reverse"),
     ("operate-cutover command-succeeded", "cutover done"),
     ("operate-cutover command-failed", "traffic-command-failed"),
-    ("operate-cutover ", "cutover --"),
     ("list-configs", "config export"),
 ];
 
@@ -133,7 +131,7 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
         match field.name() {
             "dryRun" => return None,
             "attended" | "attends" | "compare" | "id" => {}
-            "rehearse" if method == "check_cutover" => {}
+            "rehearse" if method != "start_cutover" => {}
             "rehearse" => verb = format!("{verb} rehearse"),
             "withFiles" => has_files = true,
             "op" => verb = format!("{verb} {text}"),
@@ -162,11 +160,8 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     if matches!(method, "start_validation" | "stop_validation") && task.is_empty() {
         flags.push("--all-task".to_owned());
     }
-    let is_lossy = NEED_CONFIRMATION.contains(&verb.as_str());
-    flags.retain(|it| is_lossy || it != "--yes");
-    let is_preview = is_lossy && !flags.iter().any(|it| it == "--yes");
     // The files of a cutover contain password hashes.
-    if LISTINGS.contains(&verb.as_str()) || is_preview || (method == "follow_cutover" && !has_files) {
+    if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && !has_files) {
         return None;
     }
     let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));

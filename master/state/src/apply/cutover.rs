@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dm_cutover_machine::{
     Cause, Cutover, Event, EventRefusal, Options, Step,
     checklist::{Finding, Item},
+    rollback::Discard,
 };
 use dm_model::{Revision, TaskName};
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,16 @@ impl State {
         self.cutovers.values()
     }
 
+    /// The last cutover or rollback of a task.
+    pub fn last_move(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
+        self.cutovers().filter(|record| record.subject() == task).max_by_key(|record| record.cutover.id)
+    }
+
+    /// The cutover that a rollback of `task` would take back.
+    pub fn revocable_cutover(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
+        self.cutover_in_force(task).filter(|record| !record.cutover.is_rollback())
+    }
+
     /// The cutover in the other direction, if it began after this one.
     pub fn way_back(&self, record: &CutoverRecord) -> Option<&Cutover> {
         Some(&self.cutover(&record.opposite)?.cutover).filter(|back| back.id > record.cutover.id)
@@ -84,18 +95,26 @@ impl Transition for BeginCutover {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Self { task, opposite, term, options, subtasks, target_address } = self;
         for name in [&task, &opposite] {
-            if change.state.cutover(name).is_some_and(|it| !it.cutover.is_settled()) {
-                return Err(Rejection::CutoverRunning { task: name.clone() });
+            if let Some(running) = change.state.cutover(name).filter(|it| !it.cutover.is_settled()) {
+                return Err(Rejection::CutoverRunning { task: running.subject().clone() });
             }
         }
         if change.state.cutover_in_force(&task).is_some() {
             return Err(Rejection::CutOver { task });
         }
-        if change.state.task(&task).is_none() {
+        let revision = change.index();
+        let cutover = Cutover::begin(task.clone(), revision, term, options, change.metadata.time);
+        let refused = |refusal| Rejection::CutoverRefuses { task: opposite.clone(), refusal };
+        match change.state.cutover_in_force(&opposite) {
+            None if cutover.is_rollback() => return Err(refused(EventRefusal::NotCommitted)),
+            Some(forward) if forward.cutover.has_repair_begun && !cutover.compares() => {
+                return Err(refused(EventRefusal::PartlyRepaired));
+            }
+            None | Some(_) => {}
+        }
+        if !cutover.compares() && change.state.task(&task).is_none() {
             return Err(Rejection::TaskUnknown { task });
         }
-        let revision = change.index();
-        let cutover = Cutover::begin(task, revision, term, options, change.metadata.time);
         let mut record = CutoverRecord { cutover, opposite, subtasks, target_address, revision };
         change.begin_on_route(&mut record)?;
         change.put_cutover(record);
@@ -121,8 +140,10 @@ impl Transition for AdvanceCutover {
         }
         // Only one direction may change the servers.
         let mut displaced = None;
-        if let Some(back) =
-            change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse))
+        if let Some(back) = change
+            .state
+            .way_back(record)
+            .filter(|_| matches!(event, Event::Undo(_) | Event::Discard(_) | Event::AddReverse))
         {
             if back.is_committed() {
                 return Err(refused(EventRefusal::NotCommitted));
@@ -130,11 +151,16 @@ impl Transition for AdvanceCutover {
             if !back.is_settled() {
                 // Its undo waits for the dead target, which shall stay blocked if it returns.
                 let awaits_target = back.step == Some(Step::Unblock) && back.commit_point.is_none();
-                if !(awaits_target && event == Event::Undo(Cause::FellBack)) {
-                    return Err(Rejection::CutoverRunning { task: back.task.clone() });
+                let needs_no_target = matches!(
+                    event,
+                    Event::Undo(Cause::FellBack) | Event::Discard(Discard { cause: Cause::FellBack, .. })
+                );
+                if !(awaits_target && needs_no_target) {
+                    return Err(Rejection::CutoverRunning { task: task.clone() });
                 }
-                displaced = Some(back.task.clone());
             }
+            // An undone rollback must not hide the cutover that now changes.
+            displaced = (!back.is_settled() || back.is_rollback()).then(|| back.task.clone());
         }
         let before = Arc::clone(record);
         let mut record = CutoverRecord { revision: change.index(), ..CutoverRecord::clone(record) };
@@ -143,6 +169,14 @@ impl Transition for AdvanceCutover {
         if let Some(back) = displaced {
             Arc::make_mut(&mut change.state.cutovers).remove(&back);
             change.touched.cutovers.insert(back);
+        }
+        // The same entry that lets the repair write also keeps the former source from being opened.
+        if record.cutover.step == Some(Step::Repair)
+            && let Some(forward) = change.state.cutover(&record.opposite).filter(|it| !it.cutover.has_repair_begun)
+        {
+            let mut forward = CutoverRecord { revision: record.revision, ..CutoverRecord::clone(forward) };
+            forward.cutover.has_repair_begun = true;
+            change.put_cutover(forward);
         }
         change.put_cutover(record);
         Ok(Reply::Done)

@@ -20,6 +20,13 @@ pub struct CutoverRecord {
     pub revision: Revision,
 }
 
+impl CutoverRecord {
+    /// The task that the operator has named. A rollback is stored under the name of that task's reverse task.
+    pub fn subject(&self) -> &TaskName {
+        if self.cutover.is_rollback() { &self.opposite } else { &self.cutover.task }
+    }
+}
+
 /// The configuration of one subtask.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubtaskFiles {

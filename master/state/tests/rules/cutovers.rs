@@ -3,7 +3,9 @@
 use dm_cutover_machine::{
     Cause, CommitPoint, Event, EventRefusal, Options, Step,
     checklist::{Checklist, Item, Topic},
+    options::Traffic,
     plan::Plan,
+    rollback::{Discard, Method},
 };
 use dm_proxy_gate::{Order, Side};
 use dm_state::{
@@ -108,7 +110,7 @@ fn only_one_direction_changes_the_servers() {
 
     world.ok(begin(2));
     let fall_back = world.advance(1, Event::Undo(Cause::FellBack));
-    assert_eq!(world.refused(fall_back.clone()), Rejection::CutoverRunning { task: task(2) });
+    assert_eq!(world.refused(fall_back.clone()), Rejection::CutoverRunning { task: task(1) });
     assert_eq!(world.in_force(), [true, false]);
     world.finish(2);
     assert_eq!(world.in_force(), [false, true]);
@@ -132,7 +134,7 @@ fn falling_back_ends_a_way_back_whose_undo_waits_for_the_dead_target() {
     world.run_until(2, Some(Step::Drain));
     world.ok(world.advance(2, Event::Undo(Cause::Failed(Step::Drain))));
     let abandon = world.advance(1, Event::Undo(Cause::Abandoned));
-    assert_eq!(world.refused(abandon), Rejection::CutoverRunning { task: task(2) });
+    assert_eq!(world.refused(abandon), Rejection::CutoverRunning { task: task(1) });
     world.ok(world.advance(1, Event::Undo(Cause::FellBack)));
     assert!(world.state.cutover(&task(2)).is_none());
 }
@@ -220,4 +222,34 @@ fn a_task_with_other_servers_neither_redirects_nor_moves_attached_proxies() {
     world.ok(Command::DetachProxies(DetachProxies { instances: vec!["b".into()] }));
     world.ok(attach("c", "host1", Some(servers(1))));
     world.ok(begin(1));
+}
+
+#[test]
+fn a_repair_outlives_its_rollback_and_keeps_the_former_source_closed() {
+    let roll_back = |method| {
+        let Command::BeginCutover(mut command) = begin(2) else { panic!("no cutover begins") };
+        command.options.rollback = Some(method);
+        Command::BeginCutover(command)
+    };
+    let discard = |accepts_partial_repair| {
+        Event::Discard(Discard { cause: Cause::FellBack, traffic: Traffic::default(), accepts_partial_repair })
+    };
+    let refusal = |refusal| Rejection::CutoverRefuses { task: task(1), refusal };
+    let mut world = World::with_both_directions();
+    world.ok(Command::SetClusterVersion(SetClusterVersion { version: 8 }));
+    assert_eq!(world.refused(roll_back(Method::Compare)), refusal(EventRefusal::NotCommitted));
+    world.ok(begin(1));
+    world.finish(1);
+    world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(2), sources: vec![] }));
+    // The second attempt replaces the record of the first, and ends before its own repair.
+    for last_step in [Step::Repair, Step::Check] {
+        world.ok(roll_back(Method::Compare));
+        world.run_until(2, Some(last_step));
+        world.ok(world.advance(2, Event::Undo(Cause::LeaderChanged)));
+    }
+    assert!(world.state.last_move(&task(1)).unwrap().cutover.compares());
+    assert_eq!(world.refused(roll_back(Method::Reverse)), refusal(EventRefusal::PartlyRepaired));
+    assert_eq!(world.refused(world.advance(1, discard(false))), refusal(EventRefusal::PartlyRepaired));
+    world.ok(world.advance(1, discard(true)));
+    assert!(world.state.last_move(&task(1)).unwrap().cutover.is_discarded());
 }

@@ -23,17 +23,18 @@ impl Cutover<'_> {
         match (status.stage(), status.cause()) {
             _ if status.needs_decision => (Tone::Bad, "Needs a decision"),
             _ if status.superseded => (Tone::Neutral, "Moved back"),
+            _ if status.target_unreachable => (Tone::Bad, "Target unreachable"),
             _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
             _ if !status.outstanding_commands.is_empty() => (Tone::Warn, "Waits for a command"),
             (CutoverStage::Preparing, _) => (Tone::Busy, "Preparing"),
             (CutoverStage::Blocking, _) => (Tone::Warn, "Writes blocked"),
             (CutoverStage::Committed, _) => (Tone::Busy, "Committed"),
+            (CutoverStage::Done, _) if status.is_rollback() => (Tone::Good, "Rolled back"),
             (CutoverStage::Done, _) => (Tone::Good, "Cut over"),
             (CutoverStage::Undoing, _) => (Tone::Busy, "Undoing"),
             (CutoverStage::Undone, Some(UndoCause::Rehearsed)) => (Tone::Good, "Rehearsed"),
             (CutoverStage::Undone, Some(UndoCause::Cancelled)) => (Tone::Neutral, "Aborted"),
-            (CutoverStage::Undone, Some(UndoCause::Abandoned)) => (Tone::Neutral, "Abandoned"),
-            (CutoverStage::Undone, Some(UndoCause::FellBack)) => (Tone::Warn, "Fell back"),
+            (CutoverStage::Undone, Some(UndoCause::Abandoned | UndoCause::FellBack)) => (Tone::Warn, "Rolled back"),
             (CutoverStage::Undone, Some(UndoCause::NotReady)) => (Tone::Warn, "Refused"),
             (CutoverStage::Undone, _) => (Tone::Bad, "Undone"),
         }
@@ -49,12 +50,20 @@ impl Cutover<'_> {
         self.0.stage() == CutoverStage::Undone || self.0.superseded
     }
 
+    /// Whether it is a rollback that has moved the application back, and needs nothing more.
+    pub(crate) fn is_rolled_back(self) -> bool {
+        self.0.is_rollback() && self.0.stage() == CutoverStage::Done && !self.needs_attention()
+    }
+
     pub(crate) fn is_running(self) -> bool {
         !matches!(self.0.stage(), CutoverStage::Done | CutoverStage::Undone)
     }
 
     pub(crate) fn needs_attention(self) -> bool {
-        self.0.needs_decision || self.has_late_writes() || !self.0.outstanding_commands.is_empty()
+        self.0.needs_decision
+            || self.0.target_unreachable
+            || self.has_late_writes()
+            || !self.0.outstanding_commands.is_empty()
     }
 
     pub(crate) fn began_at_ms(self) -> i64 {
@@ -72,8 +81,6 @@ impl Cutover<'_> {
             CutoverOp::AbortCutover => self.action(&verbs::ABORT),
             CutoverOp::ContinueCutover => self.action(&verbs::CONTINUE),
             CutoverOp::ForgetCutover => self.action(&verbs::FORGET),
-            CutoverOp::AbandonCutover => self.action(&verbs::ABANDON),
-            CutoverOp::FallBack => self.action(&verbs::FALL_BACK),
             CutoverOp::AddReverse => self.action(&verbs::ADD_REVERSE),
             CutoverOp::CommandSucceeded => {
                 self.action(&verbs::COMMAND_DONE).with("command", self.0.outstanding_commands.first()?)

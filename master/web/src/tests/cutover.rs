@@ -56,18 +56,20 @@ fn a_form_chooses_options_but_no_traffic_command() {
 }
 
 #[test]
-fn the_preview_of_a_fallback_is_unconfirmed_and_names_its_cutover() {
-    let fall_back = action("do=cutover+--fall-back&task=t&cutover-id=7");
-    assert_eq!(fall_back.command_line(), "dmctl cutover t --fall-back");
-    let op = CutoverOp::FallBack.into();
-    let request = pb::OperateCutoverRequest { task: "t".into(), op, id: 7, ..Default::default() };
-    assert_eq!(fall_back.preview(), Some(Request::OperateCutover(request.clone())));
-    assert_eq!(fall_back.request(), Request::OperateCutover(pb::OperateCutoverRequest { confirmed: true, ..request }));
+fn only_the_button_that_says_so_discards_writes() {
+    let discard = action("do=rollback+--method%3Ddiscard&task=t&cutover-id=7");
+    assert_eq!(discard.command_line(), "dmctl rollback --method=discard t");
+    let lossless =
+        pb::RollbackRequest { task: "t".into(), id: 7, options: Some(Default::default()), ..Default::default() };
+    let request = pb::RollbackRequest { method: "discard".into(), confirmed: true, ..lossless.clone() };
+    assert_eq!(discard.preview(), Some(Request::Rollback(pb::RollbackRequest { dry_run: true, ..request.clone() })));
+    assert_eq!(discard.request(), Request::Rollback(request));
+    assert_eq!(action("do=rollback&task=t&cutover-id=7&method=discard").request(), Request::Rollback(lossless));
 }
 
 #[test]
 fn a_needed_decision_leads_the_overview_and_has_two_buttons() {
-    let operations = [CutoverOp::ContinueCutover, CutoverOp::ForgetCutover, CutoverOp::FallBack];
+    let operations = [CutoverOp::ContinueCutover, CutoverOp::ForgetCutover];
     let stuck = pb::CutoverStatus { needs_decision: true, ..cutover(CutoverStage::Committed, &operations) };
     let html = tab(&frame(""), stuck.clone(), None);
     assert_eq!(buttons(&html), ["continue", "forget"]);

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dm_cutover_machine::{
     Cause, Event, Options,
     options::{Reverse, Runner, Traffic, TrafficCommand},
+    rollback::{Discard, Method},
 };
 use dm_proxy_gate::Policy;
 use dm_state::{
@@ -14,8 +15,9 @@ use dm_state::{
 };
 
 use super::{
+    STORM,
     driver::RETRY,
-    log::{Leader, TICK},
+    log::{self, Leader, TICK},
     proxies,
     world::{self, Direction, Invariant, MAX_LATENCY, World, one_in, up_to},
 };
@@ -27,6 +29,8 @@ const MAX_DOWNTIME: Duration = Duration::from_secs(1);
 /// operator.
 const MAX_ROUND_TRIPS: u32 = 8 * 4;
 const PACE: Duration = Duration::from_millis(40);
+/// One in this many requests of the last third of the storm decides on a discard, which ends the run.
+const DISCARD_EVERY: u32 = 200;
 
 /// Writes each shard to every server that accepts it.
 pub(super) async fn application() {
@@ -91,6 +95,8 @@ pub(super) async fn operator(leader: Leader) {
     loop {
         sleep(up_to(Duration::from_millis(150))).await;
         proxies::remove_dead(&leader).await;
+        world::with(log::migrate_again);
+        let is_discarding = world::with(decide_on_discard);
         let (direction, is_calm, is_changed_by_hand, now) = world::with(|world| {
             let direction = world.directions[runtime::draw(|rng| rng.usize(..world.directions.len()))].clone();
             (direction, world.is_calm, world.is_changed_by_hand, world.wall())
@@ -107,15 +113,22 @@ pub(super) async fn operator(leader: Leader) {
                 continue;
             }
             Some(record) if record.cutover.needs_decision(leader.term, now) => advance(record, Event::Continue).await,
+            Some(record) if is_discarding && !record.cutover.is_rollback() && is_in_force(&leader, &direction) => {
+                advance(record, discard()).await
+            }
             Some(record) if !is_calm && one_in(12) => advance(record, Event::Undo(Cause::Cancelled)).await,
             Some(record) if !record.cutover.is_settled() => {
                 let Some(command) = record.cutover.next_command(Runner::Client, leader.term, now) else { continue };
                 advance(record, Event::CommandSucceeded(command)).await
             }
+            _ if is_discarding => {
+                world::with(end_after_discard);
+                continue;
+            }
             Some(record) if record.cutover.check_reverse().is_ok() => advance(record, Event::AddReverse).await,
             _ if is_calm && world::with(|world| has_ended(world, last_cutover)) => {
                 if world::with(|world| !world.proxies.is_empty()) {
-                    fall_back(&leader).await;
+                    discard_past_proxies(&leader).await;
                 }
                 return world::with(|world| world.is_over = true);
             }
@@ -133,8 +146,38 @@ pub(super) async fn operator(leader: Leader) {
     }
 }
 
+fn is_in_force(leader: &Leader, direction: &Direction) -> bool {
+    leader.local(|state| state.cutover_in_force(&direction.task).is_some())
+}
+
+fn discard() -> Event {
+    Event::Discard(Discard { cause: Cause::FellBack, traffic: Traffic::default(), accepts_partial_repair: true })
+}
+
+/// Returns whether the operator has decided to give the target up, now or earlier.
+fn decide_on_discard(world: &mut World) -> bool {
+    let is_due = world.proxies.is_empty() && (STORM * 2 / 3..STORM).contains(&runtime::world_time());
+    if is_due && world.state.cutover_in_force(&world.directions[0].task).is_some() && one_in(DISCARD_EVERY) {
+        world.is_discarding = true;
+    }
+    world.is_discarding
+}
+
+/// Checks [`Invariant::Restored`] once nothing moves any more.
+fn end_after_discard(world: &mut World) {
+    let Direction { task, opposite, sources, .. } = world.directions[0].clone();
+    let is_settled = world.state.cutovers().all(|it| it.cutover.is_settled());
+    if world.is_calm && is_settled && world.state.cutover_in_force(&task).is_none() {
+        let is_open = |idx: &usize| !world.servers[*idx].is_blocked && world.servers[*idx].has_triggers;
+        if !sources.iter().all(is_open) || world.state.task(&opposite).is_some() {
+            world.violate(Invariant::Restored, "a discard has not restored the sources".to_owned());
+        }
+        world.is_over = true;
+    }
+}
+
 /// Takes the last cutover back while a proxy is cut off. All proxies must forward before and afterwards.
-async fn fall_back(leader: &Leader) {
+async fn discard_past_proxies(leader: &Leader) {
     let is_flowing = |world: &mut World| {
         let side = world.state.routes().next().map(|it| it.side);
         world.state.cutovers().all(|it| it.cutover.is_settled())
@@ -148,11 +191,11 @@ async fn fall_back(leader: &Leader) {
     };
     flow().await;
     let record = world::with(|world| {
-        (world.is_falling_back, world.proxies[0].cut_until) = (true, runtime::world_time() + up_to(MAX_DOWNTIME));
+        (world.is_discarding, world.proxies[0].cut_until) = (true, runtime::world_time() + up_to(MAX_DOWNTIME));
         world.directions.iter().find_map(|it| world.state.cutover_in_force(&it.task)).cloned()
     });
     let record = record.expect("invariant: the last cutover was committed");
-    leader.advance(&record.cutover, Event::Undo(Cause::FellBack)).await.expect("invariant: the faults are over");
+    leader.advance(&record.cutover, discard()).await.expect("invariant: the faults are over");
     flow().await;
 }
 
@@ -168,7 +211,9 @@ fn options(direction: &Direction, is_calm: bool) -> Options {
     if !is_calm && one_in(3) {
         traffic.commands.extend(TrafficCommand::ALL.map(|it| (it, String::new())));
     }
+    let is_rollback = direction.target == 0;
     Options {
+        rollback: is_rollback.then(|| if one_in(3) { Method::Compare } else { Method::Reverse }),
         // A migration with several sources ends with its first commit.
         is_rehearsal: !is_calm && if direction.sources.len() == 1 { one_in(4) } else { !one_in(4) },
         reverse: if one_in(4) { Reverse::Never } else { Reverse::IfPossible },

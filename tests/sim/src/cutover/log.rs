@@ -104,6 +104,18 @@ pub(super) fn bootstrap() {
     });
 }
 
+/// After a rollback by comparison no task is left, so the operator copies the source anew.
+pub(super) fn migrate_again(world: &mut World) {
+    let forward = world.directions[0].clone();
+    let rollback = world.state.cutover_in_force(&forward.opposite).map(|it| &it.cutover);
+    if rollback.is_some_and(|it| it.compares() && it.is_settled()) && world.state.task(&forward.task).is_none() {
+        let (rows, offset) = (world.servers[0].rows.clone(), world.servers[0].binlog.len());
+        let target = &mut world.servers[forward.target];
+        (target.rows, target.has_triggers, target.checkpoints[0]) = (rows, false, None);
+        commit(world, create_task(&forward, offset)).expect("invariant: the task does not exist");
+    }
+}
+
 /// The task's file is the binlog offset at which it starts if the target has no checkpoint.
 pub(super) fn create_task(direction: &Direction, offset: usize) -> Command {
     Command::CreateTask(CreateTask {
@@ -133,6 +145,8 @@ fn commit(world: &mut World, command: Command) -> Result<Revision> {
         world.coverage.n_commits += commits;
         world.coverage.n_commits_back += if cutover.task == world.directions[0].task { 0 } else { commits };
         world.coverage.n_commits_merged += if world.directions.len() == 1 { commits } else { 0 };
+        world.coverage.n_commits_compared += if cutover.compares() { commits } else { 0 };
+        world.coverage.n_discards += usize::from(cutover.is_discarded() && !old.is_discarded());
         world.coverage.n_undos += usize::from(cutover.undo != old.undo);
     }
     world.note(format!("{text}: {:?}, undo {:?}, commands {:?}", cutover.step, cutover.undo, cutover.outstanding));

@@ -62,9 +62,10 @@ impl Fault {
         Self::Blackout,
     ];
 
-    /// All but those of a fall-back and of the proxies.
-    const AIMS: [Step; 12] = [
+    /// All but those of a discard and of the proxies.
+    const AIMS: [Step; 13] = [
         Step::Check,
+        Step::Repair,
         Step::Prepare,
         Step::PauseTraffic,
         Step::Block,

@@ -163,7 +163,7 @@ fn execute(world: &mut World, idx: usize, actions: Vec<Action>) {
             }
             Action::Close => {
                 host.side = None;
-                if !world.is_falling_back {
+                if !world.is_discarding {
                     world.violate(Invariant::Unnoticed, format!("proxy {idx} closes its sessions"));
                 }
             }

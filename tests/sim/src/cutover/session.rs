@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     Mutant,
     log::{Failed, Leader, Result},
-    world::{self, World},
+    world::{self, Invariant, World},
 };
 use crate::runtime::{self, ProcessId, sleep};
 
@@ -25,6 +25,10 @@ pub(super) enum Statement {
     Unblock,
     CreateTriggers,
     DropTriggers,
+    /// Gives the only shard the rows that the other server had when they were read.
+    Repair {
+        last_write: u64,
+    },
     /// Fails if a later epoch has the checkpoints.
     RemoveCheckpoints {
         epoch: u64,
@@ -35,6 +39,8 @@ pub(super) enum Statement {
 pub(super) struct Answer {
     pub is_blocked: bool,
     pub binlog_end: usize,
+    /// Of the first shard.
+    pub last_write: u64,
     holder: Option<u64>,
 }
 
@@ -105,6 +111,10 @@ fn execute(world: &mut World, term: u64, idx: usize, session: u64, statement: St
         Statement::Unblock => world.set_blocked(idx, false),
         Statement::CreateTriggers => server.has_triggers = true,
         Statement::DropTriggers => server.has_triggers = false,
+        Statement::Repair { .. } if server.has_triggers => {
+            world.violate(Invariant::ExactlyOnce, format!("repaired rows fire the triggers of server {idx}"));
+        }
+        Statement::Repair { last_write } => server.rows[0] = last_write,
         Statement::RemoveCheckpoints { epoch } if epoch < server.epoch => return Err(Failed),
         Statement::RemoveCheckpoints { epoch } => {
             server.epoch = epoch;
@@ -112,7 +122,12 @@ fn execute(world: &mut World, term: u64, idx: usize, session: u64, statement: St
         }
     }
     let server = &world.servers[idx];
-    Ok(Answer { is_blocked: server.is_blocked, binlog_end: server.binlog.len(), holder: server.holder })
+    Ok(Answer {
+        is_blocked: server.is_blocked,
+        binlog_end: server.binlog.len(),
+        last_write: server.rows[0],
+        holder: server.holder,
+    })
 }
 
 fn end(world: &mut World, server: usize, session: u64) {

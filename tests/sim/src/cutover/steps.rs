@@ -24,6 +24,7 @@ use super::{
 use crate::runtime::sleep;
 
 pub(super) const POLL: Duration = Duration::from_millis(10);
+const MAX_FIRST_PASS: Duration = Duration::from_millis(300);
 
 /// What the steps up to the commit point pass on.
 pub(super) struct Prepared {
@@ -45,6 +46,7 @@ impl Run<'_> {
     pub(super) async fn execute(&self, step: Step, memory: &mut Option<Prepared>) -> Result<Event> {
         match (step, memory.take()) {
             (Step::Check, _) => return Ok(self.check()),
+            (Step::Repair, _) => self.first_pass().await?,
             (Step::Prepare, _) => *memory = Some(self.prepare().await?),
             (Step::Hold, Some(prepared)) => {
                 let event = holds::hold(self).await?;
@@ -58,7 +60,12 @@ impl Run<'_> {
                 *memory = Some(prepared);
             }
             (Step::Drain, Some(prepared)) => {
-                self.drain(&prepared.ends).await;
+                if !self.cutover.compares() {
+                    self.drain(&prepared.ends).await;
+                } else if !world::is(Mutant::NoFinalRepair) {
+                    let last_write = prepared.sources[0].execute(Statement::Read).await?.last_write;
+                    prepared.target.execute(Statement::Repair { last_write }).await?;
+                }
                 *memory = Some(prepared);
             }
             (Step::HandOver, Some(prepared)) => {
@@ -83,7 +90,7 @@ impl Run<'_> {
             (Step::Reverse, _) => self.reverse().await?,
             (Step::Watch, _) => sleep(Duration::from_millis(self.cutover.options.watch_ms)).await,
             (Step::Recall, _) => holds::recall(self).await,
-            (Step::Restore, _) => self.stop_task(&self.direction.opposite).await?,
+            (Step::Restore, _) => self.restore().await?,
             (Step::Unblock, _) => self.unblock().await?,
             (Step::Revert, _) => self.revert().await?,
         }
@@ -99,8 +106,22 @@ impl Run<'_> {
         let items = Topic::ALL.map(|topic| Item::new(topic, "", Vec::new())).into();
         let source_id = source_id(self.direction.target);
         let reverse = ReverseTask { source_id, source_file: String::new(), task_file: String::new() };
-        let plan = Plan { reverse: (self.direction.sources.len() == 1).then_some(reverse), ..Plan::default() };
+        let has_reverse = self.direction.sources.len() == 1 && !self.cutover.compares();
+        let plan = Plan { reverse: has_reverse.then_some(reverse), ..Plan::default() };
         Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan }
+    }
+
+    async fn first_pass(&self) -> Result<()> {
+        self.stop_task(&self.direction.task).await?;
+        // An earlier attempt may have deleted the task, whose worker has not noticed that yet.
+        let target = self.session(self.direction.target).await?;
+        let epoch = self.leader.advance(self.cutover, Event::Found(Vec::new())).await?.0;
+        target.execute(Statement::RemoveCheckpoints { epoch }).await?;
+        target.execute(Statement::DropTriggers).await?;
+        let source = Session::connect(self.leader.term, self.direction.sources[0]);
+        let last_write = source.execute(Statement::Read).await?.last_write;
+        sleep(world::up_to(MAX_FIRST_PASS)).await;
+        target.execute(Statement::Repair { last_write }).await.map(drop)
     }
 
     async fn prepare(&self) -> Result<Prepared> {
@@ -118,7 +139,9 @@ impl Run<'_> {
     }
 
     async fn hand_over(&self, prepared: &Prepared) -> Result<CommitPoint> {
-        obeyed(self.set_stage(DesiredStage::Paused).await?).await;
+        if !self.cutover.compares() {
+            obeyed(self.set_stage(DesiredStage::Paused).await?).await;
+        }
         prepared.target.execute(Statement::CreateTriggers).await?;
         let verified = try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
         if verified.iter().zip(&prepared.ends).any(|(source, end)| !source.is_blocked || source.binlog_end != *end) {
@@ -155,14 +178,23 @@ impl Run<'_> {
         Ok(())
     }
 
+    async fn restore(&self) -> Result<()> {
+        // The session's proposal also decides a start of the reverse task that was under way.
+        let source = self.session(self.direction.sources[0]).await?;
+        self.stop_task(&self.direction.opposite).await?;
+        source.execute(Statement::CreateTriggers).await.map(drop)
+    }
+
     async fn revert(&self) -> Result<()> {
         let target = self.session(self.direction.target).await?;
         if self.cutover.has_entered(Step::HandOver) {
-            if world::is(Mutant::ResumeBeforeDrop) {
+            if world::is(Mutant::ResumeBeforeDrop) && !self.cutover.compares() {
                 self.set_stage(DesiredStage::Running).await?;
             }
             target.execute(Statement::DropTriggers).await?;
-            self.set_stage(DesiredStage::Running).await?;
+            if !self.cutover.compares() {
+                self.set_stage(DesiredStage::Running).await?;
+            }
         }
         Ok(())
     }

@@ -23,7 +23,9 @@ pub enum Invariant {
     BoundedOutage,
     /// After the faults every cutover ends, replication catches up, and one more cutover succeeds.
     Ends,
-    /// No proxy forwards to a blocked server, or closes its sessions without a fall-back.
+    /// After a discard, every source is writable and has its triggers, and no task writes to it.
+    Restored,
+    /// No proxy forwards to a blocked server, or closes its sessions without a discard.
     Unnoticed,
     /// Two proxies never forward to different sides.
     ProxiesAgree,
@@ -94,7 +96,7 @@ pub(super) struct World {
     pub is_changed_by_hand: bool,
     pub proxies: Vec<Host>,
     /// The operator has accepted that writes are lost, and that the target stays writable.
-    pub is_falling_back: bool,
+    pub is_discarding: bool,
     pub is_calm: bool,
     pub is_over: bool,
     pub violation: Option<Invariant>,
@@ -224,8 +226,8 @@ impl World {
     }
 
     pub(super) fn violate(&mut self, invariant: Invariant, text: String) {
-        let is_waived =
-            self.is_falling_back && matches!(invariant, Invariant::OneWritableSide | Invariant::ExactlyOnce);
+        let is_waived = self.is_discarding
+            && matches!(invariant, Invariant::OneWritableSide | Invariant::ExactlyOnce | Invariant::BoundedOutage);
         if self.violation.is_none() && !is_waived {
             self.violation = Some(invariant);
             self.note(text);

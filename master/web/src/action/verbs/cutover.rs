@@ -1,5 +1,6 @@
-//! The forms of `dmctl cutover`. None of them has a traffic command, so no input of a browser reaches a shell.
+//! The forms of `dmctl cutover` and `dmctl rollback`. None of them has a traffic command, so no input of a browser reaches a shell.
 
+use dm_cutover_machine::rollback::Method;
 use dm_proto::pb::{self, CutoverOp};
 
 use crate::action::{Action, Request, Verb};
@@ -101,30 +102,39 @@ pub static FORGET: Verb = Verb {
     request: |it| Request::OperateCutover(operation(it, CutoverOp::ForgetCutover)),
 };
 
-pub static ABANDON: Verb = Verb {
-    name: "cutover --abandon",
-    label: "Abandon",
+pub static ROLLBACK: Verb = Verb {
+    name: "rollback",
+    label: "Roll back",
     arguments: &["task"],
-    options: &[],
-    switches: &[],
-    effect: "Makes the source writable, and lets the task replicate again.",
-    risk: "What the application has written to the target does not reach the source.",
-    done: "Undo started.",
+    options: OPTIONS,
+    switches: SWITCHES,
+    effect: "Blocks writes to the target, brings its last changes to the former source, and opens that server. If that \
+        exceeds the downtime limit, it undoes itself. It never discards a write.",
+    risk: "The target stays blocked. Without dm-proxy, or a switch command in the masters' configuration, you must \
+        point the application to the former source yourself.",
+    done: "Rollback started.",
     tab: "cutover",
-    request: |it| Request::OperateCutover(confirmed(it, CutoverOp::AbandonCutover)),
+    request: |it| Request::Rollback(rollback(it)),
 };
 
-pub static FALL_BACK: Verb = Verb {
-    name: "cutover --fall-back",
-    label: "Fall back",
+pub static DISCARD: Verb = Verb {
+    name: "rollback --method=discard",
+    label: "Roll back and discard",
     arguments: &["task"],
     options: &[],
-    switches: &[],
-    effect: "Makes the former source writable without the target, which has failed.",
+    switches: &[(
+        "accept-partial-repair",
+        "Open the former source although a rollback has repaired only a part of it.",
+    )],
+    effect: "Opens the former source at once, and does not need the target.",
     risk: "Writes to the target that have not reached the former source are lost.",
-    done: "Fallback started.",
+    done: "Rollback started.",
     tab: "cutover",
-    request: |it| Request::OperateCutover(confirmed(it, CutoverOp::FallBack)),
+    request: |it| {
+        let method = Method::Discard.as_str().into();
+        let accept_partial_repair = it.has("accept-partial-repair");
+        Request::Rollback(pb::RollbackRequest { method, accept_partial_repair, confirmed: true, ..rollback(it) })
+    },
 };
 
 pub static ADD_REVERSE: Verb = Verb {
@@ -189,12 +199,17 @@ fn start(action: &Action, options: pb::CutoverOptions) -> Request {
     Request::StartCutover(pb::StartCutoverRequest { task, options, attended: false, commands: Vec::new() })
 }
 
-/// No cutover has the largest ID, so the master rejects a malformed one.
+fn rollback(action: &Action) -> pb::RollbackRequest {
+    let (task, options) = (action.get("task").into(), Some(options(action)));
+    pb::RollbackRequest { task, options, id: cutover_id(action), ..Default::default() }
+}
+
 fn operation(action: &Action, op: CutoverOp) -> pb::OperateCutoverRequest {
-    let id = if action.has(CUTOVER_ID) { action.get(CUTOVER_ID).parse().unwrap_or(u64::MAX) } else { 0 };
+    let id = cutover_id(action);
     pb::OperateCutoverRequest { task: action.get("task").into(), op: op.into(), id, ..Default::default() }
 }
 
-fn confirmed(action: &Action, op: CutoverOp) -> pb::OperateCutoverRequest {
-    pb::OperateCutoverRequest { confirmed: true, ..operation(action, op) }
+/// No cutover has the largest ID, so the master rejects a malformed one.
+fn cutover_id(action: &Action) -> u64 {
+    if action.has(CUTOVER_ID) { action.get(CUTOVER_ID).parse().unwrap_or(u64::MAX) } else { 0 }
 }

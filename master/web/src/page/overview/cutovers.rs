@@ -19,7 +19,8 @@ const N_OPEN: usize = 5;
 /// The most urgent first, then the newest. One that is over is left to the page of its task, if that exists.
 pub(super) fn select<'a>(all: &'a [pb::CutoverStatus], tasks: &[Task]) -> Vec<Cutover<'a>> {
     let is_listed = |it: &Cutover| !it.is_over() || tasks.iter().all(|task| task.name != it.0.task);
-    let mut listed: Vec<_> = all.iter().map(Cutover).filter(is_listed).collect();
+    let is_last = |it: &&pb::CutoverStatus| all.iter().all(|other| other.task != it.task || other.id <= it.id);
+    let mut listed: Vec<_> = all.iter().filter(is_last).map(Cutover).filter(is_listed).collect();
     listed.sort_by_key(|it| Reverse((it.needs_attention(), it.is_running(), it.0.id)));
     listed
 }

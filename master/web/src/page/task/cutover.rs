@@ -1,10 +1,10 @@
-//! A task's Cutover tab: the checklist with one main button, then the steps with the downtime clock, then the way back.
+//! A task's Cutover tab: the checklist with one main button, then the steps with the downtime clock, then the rollback.
 
 mod checklist;
 mod plan;
 mod progress;
 pub mod report;
-mod way_back;
+mod rollback;
 
 use dm_model::human::first_of;
 use dm_proto::pb;
@@ -39,11 +39,11 @@ pub struct Details {
 
 pub(super) fn render(frame: &Frame, task: &str, past: &Past, details: &Details) -> Markup {
     let last = past.cutover.as_deref().map(Cutover);
-    if let Some(cutover) = last.filter(|it| !it.is_over()) {
+    if let Some(cutover) = last.filter(|it| !it.is_over() && !it.is_rolled_back()) {
         return record(frame, cutover, details);
     }
     // A dry run says nothing about a task that has been stopped and created again since.
-    let ended_task = last.filter(|it| it.0.superseded || it.0.is_taken_back());
+    let ended_task = last.filter(|it| it.0.superseded || it.0.is_taken_back() || it.0.is_rollback());
     let dry_run = details.dry_run.as_deref().filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
     let attempt = last.filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
     let plan = plan::Plan::new(task, past, dry_run, attempt);
@@ -76,11 +76,11 @@ fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {
         div.columns id="record" {
             (progress::steps(cutover))
             div {
-                @if cutover.is_in_force() && !cutover.0.needs_decision { (way_back::render(frame, cutover)) }
+                @if cutover.0.can_roll_back && !cutover.0.needs_decision { (rollback::render(frame, cutover)) }
                 (report::card(frame, cutover))
             }
         }
-        @if let Some(list) = &cutover.0.checklist {
+        @if let Some(form) = rollback::checklist_form(frame, cutover) { (form) } @else if let Some(list) = &cutover.0.checklist {
             (ui::card("checklist", "Checklist", html! { span.muted { (list.verdict) } }, checklist::items(frame, &cutover.0.task, list, None)))
         }
     }

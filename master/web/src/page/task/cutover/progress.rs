@@ -58,7 +58,13 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
             details { summary { "Steps and report" } div.columns { (step_list(status)) (report::evidence(frame, cutover)) } }
         }
     };
-    let title = if status.rehearsal { "Last rehearsal" } else { "Last cutover" };
+    let title = if status.rehearsal {
+        "Last rehearsal"
+    } else if status.is_rollback() {
+        "Last rollback"
+    } else {
+        "Last cutover"
+    };
     ui::card("last", title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
 }
 
@@ -71,6 +77,10 @@ fn title(cutover: Cutover) -> &'static str {
         _ if cutover.0.needs_decision => "The leader waits for your decision",
         _ if cutover.0.superseded => "The application has moved back",
         _ if cutover.has_late_writes() => "Somebody has written to the former source",
+        _ if cutover.0.target_unreachable => "The target does not answer",
+        CutoverStage::Done if cutover.0.is_rollback() => "The former source is open for writes",
+        CutoverStage::Undone if cutover.0.is_rollback() => "The rollback was undone",
+        _ if cutover.0.is_rollback() => "The rollback is running",
         CutoverStage::Preparing | CutoverStage::Blocking if cutover.0.rehearsal => "The rehearsal is running",
         CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
         CutoverStage::Committed => "The cutover is finishing",
@@ -99,10 +109,11 @@ fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
 
 fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
+    let (from, to) = if status.is_rollback() { ("Target", "Source") } else { ("Source", "Target") };
     let (side, address) = match status.stage() {
-        _ if cutover.is_in_force() => ("Target", status.target.clone()),
+        _ if cutover.is_in_force() => (to, status.target.clone()),
         CutoverStage::Blocking => ("Neither side", "until the outcome is decided".to_owned()),
-        _ => ("Source", first_of(1, status.sources.iter().map(|it| &it.address))),
+        _ => (from, first_of(1, status.sources.iter().map(|it| &it.address))),
     };
     let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
     let clock = html! {

@@ -1,0 +1,66 @@
+//! `rollback`: says what the leader's plan is, and then asks for exactly that method.
+//!
+//! A target that dies between the two requests therefore fails the rollback, and never turns it into a discard.
+
+use std::io::{self, IsTerminal};
+
+use anyhow::{Result, ensure};
+use dm_cutover_machine::rollback::Method;
+use dm_proto::pb::{CutoverStatus, RollbackRequest};
+
+use super::{
+    Invocation, Role,
+    follow::{self, Interrupts},
+    has_succeeded, is_undone,
+    link::Refused,
+    progress::{printable, say},
+};
+use crate::{args::cutover::RollbackArgs, commands::CommandOutput, out};
+
+impl Invocation<'_> {
+    pub(super) async fn roll_back(mut self, args: &RollbackArgs) -> Result<CommandOutput> {
+        let request = RollbackRequest {
+            task: self.link.task.clone(),
+            options: Some(args.options.to_options()),
+            method: args.method.clone().unwrap_or_default(),
+            accept_partial_repair: args.accept_partial_repair,
+            attended: true,
+            commands: self.command_texts(),
+            ..Default::default()
+        };
+        let plan = self.link.plan_rollback(request.clone()).await?;
+        let is_discard = plan.rollback_method == Method::Discard.as_str();
+        // A discard has no checklist.
+        if args.dry_run && is_discard {
+            let json = CommandOutput::json(&plan, "pb.CutoverResponse", true)?;
+            return Ok(json.or_view(self.globals, || plan.msg.lines().map(printable).collect::<Vec<_>>().join("\n")));
+        }
+        plan.msg.lines().for_each(say);
+        if args.dry_run {
+            return self.dry_run(args.options.to_options(), Some(&plan.rollback_method)).await;
+        }
+        if is_discard && !args.yes {
+            ask_consent()?;
+        }
+        let id = plan.cutover.map_or(0, |last| last.id);
+        let request = RollbackRequest { method: plan.rollback_method, confirmed: is_discard, id, ..request };
+        // A Ctrl-C while the request is on its way must abort the rollback that it starts.
+        let interrupts = Interrupts::listen()?;
+        let started = self.link.roll_back(request).await?;
+        // A discard cannot be aborted.
+        let (role, is_success): (Role, fn(&CutoverStatus) -> bool) =
+            if is_discard { (Role::Observer, is_undone) } else { (Role::Attendant, has_succeeded) };
+        let ended = follow::run(&self.link, started, role, &self.commands, interrupts).await?;
+        self.report(ended, is_success).await
+    }
+}
+
+fn ask_consent() -> Result<()> {
+    let unchanged = |advice: &str| Refused(format!("nothing was changed{advice}"));
+    ensure!(io::stdin().is_terminal() && io::stderr().is_terminal(), unchanged("; add --yes to accept this"));
+    out::complain("Type yes to accept this: ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    ensure!(answer.trim() == "yes", unchanged(""));
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! How a rollback by comparison catches up (ADR 110). `dm_cutover::repair` has the comparison itself.
+//!
+//! Such a rollback has two migrations. Its own has the sides swapped, and blocks the target like any cutover's source.
+//! The repair works with that of the cutover, whose rules say which tables and columns were migrated.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_cutover::{
+    Failure, Inventory, Migration, Result,
+    proof::Data,
+    repair::{self, Measurement, Recorded, Repair},
+    reverse,
+};
+use dm_cutover_machine::{
+    Step,
+    checklist::{Finding, Item, Severity, Topic},
+    plan::{Program, Role},
+};
+use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
+use dm_model::{TaskName, human};
+use dm_mysql::{addresses::locate, inspector::Inspector};
+use dm_state::{
+    State,
+    record::{ConfigText, CutoverRecord, SubtaskFiles},
+};
+use tokio::sync::watch;
+
+use super::LocalStatus;
+use crate::{
+    context::Context,
+    cutover::{
+        problem::DriverProblem,
+        run::{self, Run},
+        session, way_back,
+    },
+    jobs::Reconciler,
+    leader::fence::{Foreign, remove_meta},
+};
+
+/// The repair of one rollback, from its checklist to its commit point.
+pub(in crate::cutover) struct Comparison {
+    /// The cutover that is rolled back.
+    record: Arc<CutoverRecord>,
+    forward: Migration,
+    repair: Repair,
+}
+
+/// Why the task of `forward` can never be rolled back by comparison.
+pub(in crate::cutover) async fn obstacle(context: &Context, forward: &Migration) -> Result<Option<Failure>> {
+    let inventory = Box::pin(Inventory::read(forward)).await?;
+    match repair::ineligibility(forward, &inventory) {
+        Some(finding) => Ok(Some(Failure(vec![finding]))),
+        None => Ok(Box::pin(reverse::swap_sides(forward, context.secret_key.as_ref())).await?.err()),
+    }
+}
+
+/// The only subtask of the rollback's record: the target of `record` as a source.
+pub(in crate::cutover) async fn swapped_files(context: &Context, record: &CutoverRecord) -> Result<SubtaskFiles> {
+    let forward = way_back::migration(context, record)?;
+    let task = Box::pin(reverse::swap_sides(&forward, context.secret_key.as_ref())).await??;
+    Ok(SubtaskFiles {
+        source: task.source_id,
+        address: locate(&forward.target).await?.address(),
+        source_file: ConfigText::new(task.source_file),
+        task_file: ConfigText::new(task.task_file),
+    })
+}
+
+/// The cutover that the rollback with this `migration` takes back.
+fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRecord>> {
+    let name = reverse_name(migration.task.as_str());
+    let record = TaskName::parse(name.as_str()).ok().and_then(|task| state.revocable_cutover(&task).cloned());
+    Ok(record.ok_or(DriverProblem::NotCutOver { task: name })?)
+}
+
+/// Adds the former source's own triggers to the `programs` of the rollback, because the repair drops them. A reverse task
+/// starts only if the target has every trigger, so after one the target's triggers are the current ones.
+pub(super) fn add_triggers(state: &State, migration: &Migration, programs: &mut Vec<Program>) -> Result<()> {
+    let cutover = &forward_record(state, migration)?.cutover;
+    let is_missing = |trigger: &&Program| programs.iter().all(|program| program.title != trigger.title);
+    let own =
+        cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger && !cutover.has_entered(Step::Reverse));
+    let own: Vec<_> =
+        own.filter(is_missing).map(|trigger| Program { role: Role::Trigger, ..trigger.clone() }).collect();
+    programs.splice(..0, own);
+    Ok(())
+}
+
+impl Comparison {
+    /// Evaluates the safeguards and compares all rows, for the item Data. Changes nothing.
+    pub(in crate::cutover) async fn check(
+        status: &LocalStatus<'_>,
+        migration: &Migration,
+        progress: watch::Sender<String>,
+    ) -> Result<(Self, Data)> {
+        let record = forward_record(&status.leading.cluster.local(), migration)?;
+        let (cutover, point) = (&record.cutover, record.cutover.commit_point.clone().unwrap_or_default());
+        let forward =
+            run::migration(status.context, &cutover.task, &record.subtasks, cutover.options.clone(), progress)?;
+        let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
+        let recorded = Recorded { point: &point, programs: &cutover.programs, baseline };
+        let repair = Box::pin(Repair::plan(&forward, recorded)).await?;
+
+        let mut findings = repair.findings().to_vec();
+        let mut summary = "The rows were not compared.".to_owned();
+        if findings.iter().all(|finding| finding.severity != Severity::Fatal) {
+            let worker = worker(status.context, &record)?;
+            let Measurement { tally, elapsed } = Box::pin(repair.measure(&forward, &worker)).await?;
+            let pause = human::duration(elapsed);
+            summary = format!(
+                "The former source needs {tally}. The comparison took {pause}; writes will pause about as long."
+            );
+            findings.extend(too_slow(migration, elapsed));
+        }
+        let data = Data { item: Item::new(Topic::Data, summary, findings), tables: Vec::new() };
+        Ok((Self { record, forward, repair }, data))
+    }
+
+    /// [`Step::Repair`]. Whatever else writes to the former source is stopped first.
+    pub(in crate::cutover) async fn first_pass(&mut self, run: &Run<'_>) -> Result<()> {
+        let (cutover, back) = (&self.record.cutover, &run.migration);
+        if cutover.has_entered(Step::Reverse) {
+            back.say("reverse replication to stop");
+            run.stop_task(&back.task, &reverse_source_id(cutover.task.as_str())).await?;
+            // Its worker may not have noticed that, if an earlier attempt has deleted the task.
+            let subtasks: Vec<_> = back.sources.iter().map(|source| source.config.clone()).collect();
+            Box::pin(remove_meta(run.leading, &subtasks, Foreign::Refuse)).await?;
+        }
+        let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;
+        let mut session = session::target(run).await?;
+        Box::pin(self.repair.begin(&self.forward, &mut session, block, &BTreeSet::new())).await?;
+        let worker = worker(run.context, &self.record)?;
+        Box::pin(self.repair.first_pass(&self.forward, &mut session, &worker)).await.map(drop)
+    }
+
+    /// [`Step::Drain`]. `session` is the fenced one on the former source.
+    pub(in crate::cutover) async fn finish(&mut self, run: &Run<'_>, session: &mut Inspector) -> Result<()> {
+        let worker = worker(run.context, &self.record)?;
+        Box::pin(self.repair.finish(&self.forward, session, &worker)).await.map(drop)
+    }
+}
+
+fn worker<'a>(context: &'a Context, record: &'a CutoverRecord) -> Result<Reconciler<'a>> {
+    Ok(Reconciler { context, files: record.subtasks.first().ok_or(DriverProblem::Reconfigured)? })
+}
+
+/// The finding if a comparison that takes `elapsed` exceeds `--max-downtime`. It suggests twice that time.
+fn too_slow(migration: &Migration, elapsed: Duration) -> Option<Finding> {
+    let limit = Duration::from_millis(migration.options.max_downtime_ms);
+    let problem = DriverProblem::TooSlow { took: human::duration(elapsed), limit: human::duration(limit) };
+    let command = format!("{} --max-downtime {}s", migration.command(), 2 * elapsed.as_secs() + 2);
+    (elapsed >= limit).then(|| Finding::new(Severity::Fatal, &problem).with_command(command))
+}

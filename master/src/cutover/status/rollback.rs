@@ -1,0 +1,65 @@
+//! What the status says about rolling back: how to do it, and what replicates afterwards.
+
+use dm_cutover_machine::{Cause, Stage};
+use dm_model::shell_word;
+use dm_proto::pb::{self, CutoverOp};
+use dm_state::record::CutoverRecord;
+
+use crate::cutover::completion::WAY_BACK;
+
+/// The summary if the target is dead. The usual one would direct the application to it.
+pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Option<String> {
+    let former_side = record.subtasks.first().filter(|_| record.cutover.is_rollback());
+    let target = former_side.map_or(&record.target_address, |files| &files.address);
+    let task = shell_word(record.subject().as_str());
+    status.target_unreachable.then(|| {
+        format!(
+            "The application was moved to the target {target}, which does not answer. If it is lost, `dmctl rollback {task}` \
+             says which writes are lost with it, and opens the former source."
+        )
+    })
+}
+
+pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
+    let (cutover, task, mut steps) = (&record.cutover, shell_word(record.subject().as_str()), Vec::new());
+    let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
+    let can_add_reverse = status.operations().any(|op| op == CutoverOp::AddReverse);
+    let (roll_back, add_reverse) = (format!("dmctl rollback {task}"), format!("dmctl cutover reverse {task}"));
+    let start_again = "No task replicates. To migrate again, drop the target's tables, and run `dmctl migrate` with \
+                       --start-over, or `dmctl start-task` with --remove-meta.";
+    if status.target_unreachable {
+        advise("If the target is lost, open the former source. DM first says which writes that loses:", roll_back);
+    } else if status.can_roll_back && cutover.is_rollback() {
+        if cutover.undo == Some(Cause::NotReady) && !cutover.compares() {
+            advise(
+                "If reverse replication cannot be fixed, compare all rows instead:",
+                roll_back + " --method compare",
+            );
+        } else if cutover.is_settled() {
+            advise("Remove the cause, and repeat the rollback:", roll_back);
+        }
+    } else if status.can_roll_back {
+        advise("To move the application back, also if the target dies:", roll_back);
+        if !status.reverse_task.is_empty() {
+            advise("To retire the former source:", format!("dmctl stop-task {}", shell_word(&status.reverse_task)));
+        } else if can_add_reverse {
+            advise("To keep the former source current, for as long as the target has its binlog:", add_reverse);
+        } else if let Some(changefeed) = cutover.files.get(WAY_BACK) {
+            advise(changefeed, String::new());
+        }
+    } else if cutover.is_rollback() && cutover.stage() == Stage::Done && !status.superseded {
+        if !status.reverse_task.is_empty() {
+            advise("The task replicates to the target again. To cut over once more:", format!("dmctl cutover {task}"));
+        } else if can_add_reverse {
+            advise("No task replicates. To replicate to the target again:", add_reverse);
+        } else {
+            advise(start_again, String::new());
+        }
+    } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::Abandoned) {
+        let msg = "The task replicates to the target again. To overwrite the rows that were changed there:";
+        advise(msg, format!("dmctl validation repair {task} --all"));
+    } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::FellBack) {
+        advise(start_again, String::new());
+    }
+    steps
+}

@@ -1,0 +1,54 @@
+//! After the commit point: the buttons that return to the former source, the lossless one first.
+
+use dm_proto::pb::CutoverOp;
+use maud::{Markup, html};
+
+use super::checklist;
+use crate::{
+    action::{
+        Action,
+        verbs::{
+            STOP,
+            cutover::{DISCARD, ROLLBACK},
+        },
+    },
+    frame::Frame,
+    status::cutover::Cutover,
+    ui::{self, form},
+    url::Url,
+};
+
+pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
+    let back = &cutover.0.reverse_task;
+    let row = |text: &str, action: Action| html! { div.way { p { (text) } (ui::fixes(frame, &[action])) } };
+    let body = html! {
+        div.pad.ways {
+            @if !cutover.0.target_unreachable {
+                (row("Move the application back without a loss. DM first says how, and how long writes will pause.", cutover.action(&ROLLBACK)))
+            }
+            (row("If the target is dead, or its writes are not wanted, open the former source. DM first says what is lost.", cutover.action(&DISCARD)))
+            @if let Some(action) = cutover.offered(CutoverOp::AddReverse) {
+                (row("Keep the former source current. This works for as long as the target has its binlog.", action))
+            }
+            @if !back.is_empty() { (row("When you no longer need the former source, stop reverse replication.", Action::on_task(&STOP, back))) }
+        }
+    };
+    let replication = html! {
+        @if back.is_empty() { span.muted { "No reverse replication" } } @else { a href=(Url::task(back, "")) { "Reverse replication" } }
+    };
+    ui::card("rollback", "Rollback", replication, body)
+}
+
+/// The checklist that has refused a rollback, as a form that repeats it with the findings that the user accepts.
+pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> {
+    let (status, action) = (cutover.0, cutover.action(&ROLLBACK));
+    let is_offered = status.is_rollback() && status.can_roll_back && frame.offers(&action);
+    let list = status.checklist.as_ref().filter(|list| is_offered && !list.ready)?;
+    let tools = html! { span.muted { (list.verdict) } button.button { "Roll back again" } };
+    Some(html! {
+        form method="get" action=(Url::new("action")) {
+            (form::hidden(action.url().params.iter()))
+            (ui::card("checklist", "Checklist", tools, checklist::items(frame, &status.task, list, Some(&action))))
+        }
+    })
+}
