@@ -60,7 +60,7 @@ pub struct Attempt {
     pub n_read_only: u64,
     /// Whether sources and target had the same rows after a commit.
     pub is_equal: bool,
-    /// Whether new rows reached the target again. After a commit, that takes `--abandon`.
+    /// Whether new rows reached the target again. After a commit, that takes `dmctl rollback --method discard`.
     pub has_recovered: bool,
 }
 

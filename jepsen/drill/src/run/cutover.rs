@@ -1,9 +1,9 @@
 //! Cuts the bank's task over while its clients write: once for each planned fault, and then until one is committed.
 //!
-//! A fault begins as soon as the first source is read-only. The task merges shards and has no way back, so the test
-//! returns to the sources with `--abandon`.
+//! A fault begins as soon as the first source is read-only. The task merges shards, so the test returns to the sources
+//! with `dmctl rollback --method discard`, which the last planned fault hits once the first source is writable again.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_proto::{
@@ -37,6 +37,7 @@ pub(super) const MAX_TRIES: usize = 3;
 
 /// The other task's schemas are on the same servers, and nobody has created the bank's account in the target.
 const COMMAND: [&str; 5] = ["cutover", TASK, "--block=server", "--stop-others", "--accept-items=accounts"];
+const DISCARD: [&str; 4] = ["rollback", TASK, "--method=discard", "--yes"];
 
 pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Finding {
     // The comparison after a cutover includes the other task's shards, which must have caught up. Checker 10 reports it
@@ -48,7 +49,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
         if fault.is_none() && attempts.iter().any(|it| it.end == End::Committed) {
             break;
         }
-        let attempt = match Box::pin(attempt(gauges, fault, &mut random, say)).await {
+        let attempt = match Box::pin(attempt(gauges, plan, fault, &mut random, say)).await {
             Ok(attempt) => attempt,
             Err(error) => return super::unknown(cutover::MERGED, &error.context(format!("after {attempts:?}"))),
         };
@@ -58,7 +59,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
     cutover::check_merged(&attempts)
 }
 
-/// Starts `dmctl cutover TASK` beside the caller. If it hangs, the error says what the cutover waits for.
+/// Starts `dmctl cutover TASK` or `dmctl rollback TASK` beside the caller. If it hangs, the error says what the cutover waits for.
 pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Output>> {
     let (dmctl, args) = (env.dmctl(), args.iter().map(ToString::to_string).collect::<Vec<_>>());
     tokio::spawn(async move {
@@ -93,23 +94,14 @@ pub(super) fn end_of(output: &Output, say: &(dyn Fn(&str) + Sync)) -> End {
 
 async fn attempt(
     gauges: &Gauges,
+    plan: &Plan,
     fault: Option<&Fault>,
     random: &mut Rng,
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<Attempt> {
     let env = &gauges.env;
-    let (command, mut was_hit) = (start(env, &COMMAND), false);
-    if let Some(fault) = fault {
-        let mut source = connect(env.source_opts(1)?).await?;
-        while !command.is_finished() && source.query_first("SELECT @@read_only").await? != Some(true) {
-            tokio::time::sleep(wait::PAUSE).await;
-        }
-        if !command.is_finished() {
-            let struck = nemesis::install(env, fault, random).await?;
-            tokio::time::sleep(HOLD).await;
-            was_hit = matches!(nemesis::heal(env, struck).await?, Effect::Proven(_));
-        }
-    }
+    let command = start(env, &COMMAND);
+    let was_hit = strike(env, fault, &command, ReadOnly::On, random).await?;
     let end = end_of(&command.await??, say);
     let mut n_read_only = 0;
     for k in 1..=N_SOURCES {
@@ -118,9 +110,40 @@ async fn attempt(
     }
     let is_equal = end == End::Committed && super::compare(env).await?.is_equal();
     if end == End::Committed {
-        let abandoned = env.dmctl().run(&["cutover", TASK, "--abandon", "--yes"]).await?;
-        ensure!(abandoned.code == Some(0), "--abandon has failed: {}", abandoned.stderr);
+        let (command, fault) = (start(env, &DISCARD), plan.cutover_faults.last());
+        let was_hit = strike(env, fault, &command, ReadOnly::Off, random).await?;
+        let output = command.await??;
+        ensure!(output.code == Some(0), "the rollback has failed: {}", output.stderr);
+        say(&format!("rollback of shards, {}", cutover::describe(fault, was_hit, &End::Committed)));
     }
     let has_recovered = play::recover(gauges).await.is_ok();
     Ok(Attempt { fault: fault.cloned(), was_hit, end, n_read_only, is_equal, has_recovered })
+}
+
+/// The first source's `read_only`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadOnly {
+    On,
+    Off,
+}
+
+/// Installs `fault` once `command` has brought the first source to `state`. Returns whether it has hit the command.
+async fn strike(
+    env: &Arc<Environment>,
+    fault: Option<&Fault>,
+    command: &JoinHandle<Result<Output>>,
+    state: ReadOnly,
+    random: &mut Rng,
+) -> Result<bool> {
+    let Some(fault) = fault else { return Ok(false) };
+    let mut source = connect(env.source_opts(1)?).await?;
+    while !command.is_finished() && source.query_first("SELECT @@read_only").await? != Some(state == ReadOnly::On) {
+        tokio::time::sleep(wait::PAUSE).await;
+    }
+    if command.is_finished() {
+        return Ok(false);
+    }
+    let struck = nemesis::install(env, fault, random).await?;
+    tokio::time::sleep(HOLD).await;
+    Ok(matches!(nemesis::heal(env, struck).await?, Effect::Proven(_)))
 }

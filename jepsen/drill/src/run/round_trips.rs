@@ -1,4 +1,5 @@
-//! Moves the shop to the target and back, again and again, while its clients write and faults hit the cutovers.
+//! Moves the shop to the target and back, again and again, while its clients write and faults hit the cutovers and
+//! rollbacks. The last rollback is one by comparison, because no task replicates after it.
 //!
 //! The outage is too short to be hit by chance. So an open transaction holds up the trigger's DDL until the fault has
 //! begun: its creation precedes the commit point, and its removal from the former source follows it.
@@ -6,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{Stage, UnitType};
 use dm_tests::wait;
 use fastrand::Rng;
@@ -41,6 +42,25 @@ const SHORT_HOLD: Duration = Duration::from_millis(300);
 /// The source and the target, in the order of [`shop::TASKS`], which start at them.
 type Sides = [Opts; 2];
 
+/// How a rollback catches up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Reverse,
+    Compare,
+}
+
+/// The shop's moves so far, and what the next one needs.
+struct Journey<'a> {
+    env: &'a Arc<Environment>,
+    plan: &'a Plan,
+    sides: &'a Sides,
+    record: &'a Record,
+    n_writers: usize,
+    random: Rng,
+    moves: Vec<Move>,
+    say: &'a (dyn Fn(&str) + Sync),
+}
+
 /// Stops the other tasks first, so it must follow their checks.
 pub(super) async fn run(env: &Arc<Environment>, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -63,27 +83,23 @@ async fn travel(
     set_up(env, &sides).await.context("start the shop's task")?;
     let proxies = if plan.has_proxies { proxies::start(env).await? } else { Vec::new() };
     let writers = clients::start(record, &sides, &proxies);
-    let (mut random, mut moves) = (random::stream(plan.seed, "round trips"), Vec::<Move>::new());
+    let random = random::stream(plan.seed, "round trips");
+    let mut journey =
+        Journey { env, plan, sides: &sides, record, n_writers: writers.len(), random, moves: Vec::new(), say };
     for strike in plan.round_trips.iter().map(Some).chain([None; MIN_COMMITS]) {
         for _ in 0..MAX_TRIES {
-            let is_stuck = moves.last().is_some_and(|it| !it.is_writable || matches!(it.end, End::Failed { .. }));
-            if is_stuck || (strike.is_none() && cutover::n_commits(&moves) >= MIN_COMMITS) {
+            if journey.is_stuck() || (strike.is_none() && cutover::n_commits(&journey.moves) >= MIN_COMMITS) {
                 break;
             }
-            let from = cutover::n_commits(&moves) % 2;
-            if plan.has_proxies {
-                proxies::await_forwarding(env).await?;
-            }
-            let (was_hit, end) = Box::pin(cut_over(env, &sides, from, strike, &mut random, say)).await?;
-            say(&format!("cutover of {}, {}", shop::TASKS[from], cutover::describe(strike, was_hit, &end)));
-            let side = if end == End::Committed { 1 - from } else { from };
-            let is_writable = await_writes(record, side, writers.len()).await.is_ok();
-            moves.push(Move { strike: strike.cloned(), was_hit, end, is_writable });
-            if was_hit || strike.is_none() {
+            if journey.change_sides(Method::Reverse, strike).await? || strike.is_none() {
                 break;
             }
         }
     }
+    let is_compared = journey.roll_back_by_comparison().await?;
+    let moves = journey.moves;
+    // After that rollback, the target no longer gets the source's writes.
+    let current = if is_compared { &sides[..1] } else { &sides[..] };
     record.stop();
     join_all(writers).await;
     findings.push(cutover::check_round_trips(&plan.round_trips, &moves));
@@ -91,16 +107,67 @@ async fn travel(
     let (mut history, n_commits) = (record.operations(), cutover::n_commits(&moves));
     findings.extend(plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)));
     let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
-        Ok(cutover::check_writes(&history, n_commits, &tables(&sides).await?).passed().then_some(()))
+        Ok(cutover::check_writes(&history, n_commits, &tables(current).await?).passed().then_some(()))
     })
     .await;
-    findings.push(cutover::check_writes(&history, n_commits, &tables(&sides).await?));
+    findings.push(cutover::check_writes(&history, n_commits, &tables(current).await?));
 
     // The negative control: no task carries the writes of the side that should be blocked.
     execute(&sides[1 - n_commits % 2], &shop::lift_block()).await?;
     history.extend(clients::write_to_both(env, &sides, n_commits).await);
     findings.push(cutover::check_control(&cutover::check_writes(&history, n_commits, &tables(&sides).await?)));
     Ok(())
+}
+
+impl Journey<'_> {
+    /// The index of the side that the application writes to.
+    fn side(&self) -> usize {
+        cutover::n_commits(&self.moves) % 2
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.moves.last().is_some_and(|it| !it.is_writable || matches!(it.end, End::Failed { .. }))
+    }
+
+    /// Tries one cutover, or one rollback by `method`. Returns whether the fault has hit it.
+    async fn change_sides(&mut self, method: Method, strike: Option<&Strike>) -> Result<bool> {
+        let (env, from, say) = (self.env, self.side(), self.say);
+        if self.plan.has_proxies {
+            proxies::await_forwarding(env).await?;
+        }
+        let is_comparing = from == 1 && method == Method::Compare;
+        if !is_comparing {
+            await_replication(env, shop::TASKS[from]).await?;
+        }
+        let command: &[&str] = match (from, is_comparing) {
+            (0, _) => &["cutover", shop::TASKS[0], "--reverse"],
+            (_, false) => &["rollback", shop::TASKS[0], "--method=reverse", "--reverse"],
+            (_, true) => &["rollback", shop::TASKS[0], "--method=compare"],
+        };
+        let (was_hit, end) = Box::pin(cut_over(env, self.sides, command, from, strike, &mut self.random, say)).await?;
+        say(&format!("{}, {}", command.join(" "), cutover::describe(strike, was_hit, &end)));
+        let side = if end == End::Committed { 1 - from } else { from };
+        let is_writable = await_writes(self.record, side, self.n_writers).await.is_ok();
+        self.moves.push(Move { strike: strike.cloned(), was_hit, end, is_writable });
+        Ok(was_hit)
+    }
+
+    /// A fault hits its first attempt after the repair. Returns `false` if a move has failed, which the checker reports.
+    async fn roll_back_by_comparison(&mut self) -> Result<bool> {
+        let plan = self.plan;
+        let mut strike = plan.round_trips.iter().find(|it| it.moment == Moment::BeforeCommit);
+        for _ in 0..2 * MAX_TRIES {
+            if self.is_stuck() {
+                return Ok(false);
+            }
+            let is_rollback = self.side() == 1;
+            self.change_sides(Method::Compare, strike.take_if(|_| is_rollback)).await?;
+            if is_rollback && self.side() == 0 {
+                return Ok(true);
+            }
+        }
+        bail!("no rollback by comparison was committed")
+    }
 }
 
 async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
@@ -121,13 +188,13 @@ async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
 async fn cut_over(
     env: &Arc<Environment>,
     sides: &Sides,
+    command: &[&str],
     from: usize,
     strike: Option<&Strike>,
     random: &mut Rng,
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<(bool, End)> {
-    await_replication(env, shop::TASKS[from]).await?;
-    let mut args = vec!["cutover", shop::TASKS[from], "--reverse", "--block=accounts", "--accounts", shop::USER];
+    let mut args = [command, &["--block=accounts", "--accounts", shop::USER]].concat();
     let Some(Strike { fault, moment }) = strike else { return Ok((false, end_of(&start(env, &args).await??, say))) };
     let held = match moment {
         Moment::Holding => {
@@ -180,7 +247,7 @@ async fn await_writes(record: &Record, side: usize, n_writers: usize) -> Result<
     wait::until("an acknowledged write of each client", RECOVERY_LIMIT, is_written).await
 }
 
-async fn tables(sides: &Sides) -> Result<Vec<Table>> {
+async fn tables(sides: &[Opts]) -> Result<Vec<Table>> {
     let mut tables = Vec::new();
     for (name, side) in ["source", "target"].into_iter().zip(sides) {
         let mut conn = connect(side.clone()).await?;
