@@ -169,9 +169,11 @@ impl Objects {
         let (creatable, findings) = Box::pin(target::creatable(migration, &readable, &functions, occasion)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
-            objects
-                .findings
-                .push(ChecklistProblem::Refused { objects: short_list(&inventory.unscripted_objects) }.blocks([]));
+            objects.findings.push(
+                ChecklistProblem::Refused { objects: short_list(&inventory.unscripted_objects) }
+                    .blocks([])
+                    .about(&inventory.unscripted_objects),
+            );
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
         let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
@@ -186,10 +188,11 @@ impl Objects {
         if !events.is_empty() && !target.facts().is_tidb {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
-            objects.findings.push(match runs_events {
+            let finding = match runs_events {
                 true => ChecklistProblem::SchedulerOn { events: titles(&events) }.blocks_until(&address, disable),
                 false => ChecklistProblem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
-            });
+            };
+            objects.findings.push(finding.about(events.iter().map(Creation::title)));
         }
         // A rollback by comparison drops the triggers before it writes.
         let is_replicated = migration.options.rollback != Some(Method::Compare)
@@ -225,6 +228,7 @@ impl Objects {
             summary += &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
         }
         Item::new(Topic::Objects, summary, self.findings.clone())
+            .with_evidence("the definitions, but not all that they use")
     }
 
     /// The triggers and events.
@@ -398,7 +402,11 @@ impl Objects {
         if !running.is_empty() {
             let commands: BTreeSet<String> = running.iter().filter_map(stop).map(|sql| sql + ";").collect();
             let objects = titles(running.iter().map(|it| &it.creation));
-            self.findings.push(ChecklistProblem::RunsTwice { objects }.blocks_until(address, commands));
+            self.findings.push(
+                ChecklistProblem::RunsTwice { objects }
+                    .blocks_until(address, commands)
+                    .about(running.iter().map(|it| it.creation.title())),
+            );
         }
     }
 
@@ -433,7 +441,8 @@ impl Objects {
             let commands: BTreeSet<String> = stale.iter().map(|it| it.drop_sql() + ";").collect();
             self.findings.push(
                 ChecklistProblem::OtherDefinition { objects: titles(&stale) }
-                    .blocks_until(&migration.target_address(), commands),
+                    .blocks_until(&migration.target_address(), commands)
+                    .about(stale.iter().map(Creation::title)),
             );
         }
         Ok(())

@@ -108,17 +108,21 @@ pub(super) async fn creatable(
         findings.push(problem.blocks([script_command(migration, &["accounts"])]));
     }
     if !denied.is_empty() {
-        findings.push(match target.facts().provider.filter(|_| needs.has_global()) {
+        let all = Vec::from_iter(denied.iter().map(|creation| creation.title()));
+        let finding = match target.facts().provider.filter(|_| needs.has_global()) {
             Some(provider) => ChecklistProblem::Restricted { objects: titles(denied), provider }.blocks([]),
             None => ChecklistProblem::Unprivileged { objects: titles(denied) }
                 .blocks_until(&migration.target_address(), user.grants.statements(&needs)),
-        });
+        };
+        findings.push(finding.about(all));
     }
     if !untrusted.is_empty() {
         let command = set_globally(target.facts(), "log_bin_trust_function_creators = ON");
+        let all = Vec::from_iter(untrusted.iter().map(|creation| creation.title()));
         findings.push(
             ChecklistProblem::Untrusted { objects: titles(untrusted) }
-                .blocks_until(&migration.target_address(), [command]),
+                .blocks_until(&migration.target_address(), [command])
+                .about(all),
         );
     }
     Ok((creatable, findings))
