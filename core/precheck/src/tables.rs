@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use dm_config::{SubtaskConfig, TaskConfig};
-use dm_ddl::table::{ForeignKey, Table};
+use dm_ddl::table::{ForeignKey, Table, engine_without_transactions};
 use dm_model::TableName;
 use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
 
@@ -19,9 +19,6 @@ use crate::{
 
 const TABLE_DEF: &str = "table structure compatibility check";
 const STRUCTURE_DESC: &str = "check compatibility of table structure";
-
-/// Storage engines that roll back completely.
-const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
 
 const COPY_WITHOUT_SNAPSHOT: &str = "has no snapshots, so rows written during the copy can be applied twice. Stop \
     those writes until the copy ends, or first run ALTER TABLE … ENGINE=InnoDB in the source";
@@ -116,10 +113,6 @@ fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
         }),
     );
     Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
-}
-
-fn engine_without_transactions(table: &Table) -> Option<&str> {
-    table.engine.as_deref().filter(|engine| !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)))
 }
 
 /// The definition of a table that DM can read. For any other, it adds the problem.

@@ -10,6 +10,7 @@ pub mod ledger;
 mod literal;
 mod normal_form;
 pub mod reader;
+pub mod reconciliation;
 pub mod record;
 pub mod repair;
 pub mod row;
@@ -17,4 +18,5 @@ pub mod rule;
 mod side;
 pub mod table_plan;
 
+pub use normal_form::parse_vector;
 pub use side::ComparisonSide;

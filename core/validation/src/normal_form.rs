@@ -52,7 +52,7 @@ impl NormalForm {
                 // No normal form of valid JSON begins with this byte.
                 None => Cow::Owned([&[0xff], value].concat()),
             }),
-            Self::VectorText => text().and_then(vector).map(Cow::Owned),
+            Self::VectorText => text().and_then(parse_vector).map(Cow::Owned),
         };
         normal.unwrap_or(Cow::Borrowed(value))
     }
@@ -73,7 +73,8 @@ fn without_zerofill(mut text: &str) -> &str {
     text
 }
 
-fn vector(text: &str) -> Option<Vec<u8>> {
+/// The bytes that MySQL and MariaDB store for a vector that TiDB prints as `[1,2]`. `None` for any other text.
+pub fn parse_vector(text: &str) -> Option<Vec<u8>> {
     let numbers = text.strip_prefix('[')?.strip_suffix(']')?.split(',');
     let numbers: Option<Vec<f32>> = numbers.map(|number| number.trim().parse().ok()).collect();
     Some(numbers?.into_iter().flat_map(f32::to_le_bytes).collect())

@@ -121,6 +121,12 @@ impl Reader {
         Some(format!("({near}) AND {} IN ({})", self.key_hash(), join(hashes, ",")))
     }
 
+    /// As [`exact_condition`](Self::exact_condition), for several keys and the hashes of them all. Not for TiDB.
+    pub fn exact_condition_of_all(&self, keys: &[Key], hashes: &BTreeSet<String>) -> Option<String> {
+        let hashes = join(hashes.iter().map(|hash| literal::quote(hash)), ",");
+        Some(format!("({}) AND {} IN ({hashes})", self.lookup_condition(keys)?, self.key_hash()))
+    }
+
     fn lookup_condition(&self, keys: &[Key]) -> Option<String> {
         let is_possible = |values: &Vec<Option<&[u8]>>| {
             self.fields

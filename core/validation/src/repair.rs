@@ -25,7 +25,10 @@ mod tests;
 
 use std::cmp::Ordering;
 
-use crate::rule::{Observation, Unlogged};
+use crate::{
+    row::Found,
+    rule::{Observation, Unlogged},
+};
 
 /// The most identical rows that one repair inserts or deletes. They are written in one transaction, during the hold.
 const MAX_COPIES: u64 = 1_000;
@@ -124,18 +127,24 @@ pub fn decide(seen: &Observation, has_unique_key: bool, unlogged: Unlogged) -> A
     if !was_constant(seen, unlogged) {
         return Action::Retry;
     }
-    if seen.source == seen.target {
+    match correction(&seen.source, &seen.target, has_unique_key) {
+        Action::Insert(n_copies) | Action::Delete(n_copies) if n_copies > MAX_COPIES => {
+            Action::Refuse(RepairRefusal::TooManyCopies)
+        }
+        action => action,
+    }
+}
+
+/// The action that turns the rows `present` of one key into the rows `wanted`. It is never `Retry`.
+pub fn correction(wanted: &Found, present: &Found, has_unique_key: bool) -> Action {
+    if wanted == present {
         return Action::Nothing;
     }
-    let (n_in_source, n_in_target) = (seen.source.n_rows, seen.target.n_rows);
-    if has_unique_key && n_in_source.max(n_in_target) > 1 {
+    if has_unique_key && wanted.n_rows.max(present.n_rows) > 1 {
         return Action::Refuse(RepairRefusal::AmbiguousKey);
     }
-    let n_copies = n_in_source.abs_diff(n_in_target);
-    if n_copies > MAX_COPIES {
-        return Action::Refuse(RepairRefusal::TooManyCopies);
-    }
-    match n_in_source.cmp(&n_in_target) {
+    let n_copies = wanted.n_rows.abs_diff(present.n_rows);
+    match wanted.n_rows.cmp(&present.n_rows) {
         Ordering::Greater => Action::Insert(n_copies),
         Ordering::Less => Action::Delete(n_copies),
         Ordering::Equal => Action::Update,

@@ -1,4 +1,5 @@
-//! Runs a job for a master: checks a dump, or compares a subtask that does not replicate (ADR 76).
+//! Runs a job for a master: checks a dump, compares a subtask that does not replicate, or repairs a former source
+//! (ADR 76).
 //!
 //! A job has threads of its own, so that it delays no heartbeat. It ends when its request is dropped.
 
@@ -29,6 +30,11 @@ async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, S
         Job::CompareIdle(job) => {
             let peers = peers(&task_yaml, &job.peer_source_yamls, &key, &config);
             respond(&Box::pin(dm_validator::compare_idle(config, peers)).await)
+        }
+        Job::Reconcile(job) => {
+            let request =
+                serde_json::from_str(&job.request_json).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            respond(&Box::pin(dm_validator::reconcile(config, request)).await)
         }
     }
 }

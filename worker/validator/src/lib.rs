@@ -71,7 +71,7 @@
 //! `follower`. Both pass their suspects to `compare`, which executes the steps. `context` keeps the jobs within their
 //! budget. A `repair` has replication write a correct row during a `hold`, and `target_watch` notices other writers in
 //! the target's binlog. docs/internals/validation.md covers merged tables, tables without a key and the remaining
-//! limits, and ADR 43 records the decision.
+//! limits, and ADR 43 records the decision. A rollback by comparison uses the same scan and statements in [`reconcile`].
 
 mod binlog;
 mod catalog;
@@ -107,7 +107,7 @@ use self::{
 pub use self::{
     handle::{Applied, Handle, Inbox},
     hold::{HoldRequest, RepairTarget, RepairWrite},
-    repair::blocker::Blocker,
+    repair::{blocker::Blocker, reconcile::reconcile},
     subtask::{Replication, Subtask},
 };
 

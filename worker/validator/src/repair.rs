@@ -8,6 +8,7 @@
 
 mod batch;
 pub(crate) mod blocker;
+pub(crate) mod reconcile;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -6,7 +6,7 @@
 //! first shard also compares the target with `AllShards`.
 
 pub(crate) mod bundle;
-mod chunk;
+pub(crate) mod chunk;
 mod recheck;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// A chunk is small enough that its statement does not delay a DDL or the purge noticeably.
-const CHUNK_ROWS: u64 = 20_000;
+pub(crate) const CHUNK_ROWS: u64 = 20_000;
 const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are gone.
@@ -132,10 +132,9 @@ async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Opti
         Server::Source => lane.servers.sources.scanned(OWN, job.began_at).await?,
         Server::Target => &mut lane.servers.target,
     };
-    let mut bound = None;
-    server.query(&reader.bound_query(&pass.order, lower, n_rows), |row| bound = reader.bound(&pass.order, row)).await?;
+    let bound = server.bound(reader, &pass.order, lower, n_rows).await?;
     lane.release();
-    Ok(bound.filter(|bound| Some(bound) != lower))
+    Ok(bound)
 }
 
 fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> {

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use dm_config::{db::DbConfig, subtask::Rules};
+use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
 use dm_model::{BinlogPosition, Flavor, Location, TableName};
 use dm_mysql::{
     ServerFacts,
@@ -22,6 +22,7 @@ use dm_mysql::{
 use dm_throttle::Limiter;
 use dm_validation::{
     reader::{Chunk, Reader},
+    record::RowKey,
     row::{Found, Key, Row},
 };
 use tokio::time::Instant;
@@ -114,7 +115,7 @@ impl Sources {
         };
         let config = self.subtask.source(source_idx);
         let mut connection =
-            Connection::open(&self.subtask, &config.from, format!("source {}", config.id.source)).await?;
+            Connection::open(&self.subtask.config, &config.from, format!("source {}", config.id.source)).await?;
         connection.limiter = self.subtask.limiter.clone();
         connection.set_isolation(Isolation::Committed).await?;
         let uuid = &connection.facts().server_uuid;
@@ -127,10 +128,11 @@ impl Sources {
 
 impl Connection {
     pub(crate) async fn to_target(subtask: &Subtask) -> Result<Self> {
-        Self::open(subtask, &subtask.config.target, "target".to_owned()).await
+        Self::open(&subtask.config, &subtask.config.target, "target".to_owned()).await
     }
 
-    async fn open(subtask: &Subtask, db: &DbConfig, name: String) -> Result<Self> {
+    /// `db` is a server of `config`, and `name` stands for it in errors.
+    pub(crate) async fn open(config: &SubtaskConfig, db: &DbConfig, name: String) -> Result<Self> {
         let mut latency = Latency::default();
         let inspector = latency.login(Box::pin(Inspector::connect(db))).await;
         let inspector = inspector.map_err(|error| Error::of_server(&name, error))?;
@@ -139,7 +141,7 @@ impl Connection {
             scanner: None,
             db: Box::new(db.clone()),
             name,
-            batch_size: subtask.config.validate.batch_query_size as usize,
+            batch_size: config.validate.batch_query_size as usize,
             limiter: Limiter::default(),
             latency,
         };
@@ -264,6 +266,42 @@ impl Connection {
             .await?;
         }
         Ok(())
+    }
+
+    /// Passes at least the rows with `keys` to `take`, each with the `n_values` values of the select list `list`. One
+    /// SELECT returns both, so they belong to the same version of the row.
+    pub(crate) async fn look_up_with(
+        &mut self,
+        reader: &Reader,
+        (list, n_values): (&str, usize),
+        keys: &[Key],
+        mut take: impl FnMut(&Row, &[Option<&[u8]>]),
+    ) -> Result<()> {
+        let Some(sql) = reader.lookup_query(keys) else { return Ok(()) };
+        let (sql, mut row) = (sql.replacen("SELECT ", &format!("SELECT {list}, "), 1), Row::default());
+        let split = |values: &[Option<&[u8]>]| {
+            let Some((selected, compared)) = values.split_at_checked(n_values) else { return };
+            reader.read(compared, &mut row);
+            take(&row, selected);
+        };
+        self.query(&sql, split).await
+    }
+
+    /// The upper bound of the chunk that has `n_rows` rows after `lower`, by the fields `order`. `None` if the rest of
+    /// the table is one chunk.
+    pub(crate) async fn bound(
+        &mut self,
+        reader: &Reader,
+        order: &[usize],
+        lower: Option<&RowKey>,
+        n_rows: u64,
+    ) -> Result<Option<RowKey>> {
+        if order.is_empty() {
+            return Ok(None);
+        }
+        let mut bound = None;
+        self.query(&reader.bound_query(order, lower, n_rows), |row| bound = reader.bound(order, row)).await?;
+        Ok(bound.filter(|bound| Some(bound) != lower))
     }
 
     /// The rows of each lookup by key, in one round trip. `None` if a warning makes them doubtful, or there is no query.

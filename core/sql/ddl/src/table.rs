@@ -29,6 +29,12 @@ pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
 pub use schema_defaults::{SchemaDefaults, SourceCharsets};
 
+/// The table's engine, unless it is known to have transactions, or the definition names none.
+pub fn engine_without_transactions(table: &Table) -> Option<&str> {
+    const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
+    table.engine.as_deref().filter(|engine| !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)))
+}
+
 /// A clause whose effect on the table definition is not known: the definition must be read from the server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unknown;

@@ -145,18 +145,14 @@ impl<'a> Batch<'a> {
     }
 
     async fn read_target(&mut self, lane: &mut Lane<'_>, keys: &[Key]) -> Result<()> {
-        let (reader, mut row) = (&self.comparison.plan.target, Row::default());
-        let Some(sql) = reader.lookup_query(keys) else { return Ok(()) };
-        let sql = sql.replacen("SELECT ", &format!("SELECT {}, ", reader.key_hash()), 1);
-        let take = |values: &[Option<&[u8]>]| {
-            let Some((hash, compared)) = values.split_first() else { return };
-            reader.read(compared, &mut row);
-            let Some(seen) = self.seen.get_mut(row.key()) else { return };
-            seen.target.add(&row);
+        let reader = &self.comparison.plan.target;
+        let take = |row: &Row, selected: &[Option<&[u8]>]| {
+            let (Some(seen), [hash]) = (self.seen.get_mut(row.key()), selected) else { return };
+            seen.target.add(row);
             let hash = String::from_utf8_lossy(hash.unwrap_or_default()).into_owned();
             self.hashes.entry(row.key().to_vec()).or_default().insert(hash);
         };
-        lane.servers.target.query(&sql, take).await
+        lane.servers.target.look_up_with(reader, (reader.key_hash().as_str(), 1), keys, take).await
     }
 
     /// One SELECT returns each row both as it is compared and as it is copied, so both are the same version.
@@ -177,17 +173,16 @@ impl<'a> Batch<'a> {
                 ends_in_2038: target.ends_in_2038,
             })
             .ok();
-            let (list, n_copied) = copy.as_ref().map_or(("NULL", 1), Copy::select_list);
-            let Some(sql) = reader.lookup_query(keys) else { continue };
-            let sql = sql.replacen("SELECT ", &format!("SELECT {list}, "), 1);
+            let list = copy.as_ref().map_or(("NULL", 1), Copy::select_list);
+            // Its extracted values rule all keys out, so its source need not be reachable.
+            if reader.lookup_query(keys).is_none() {
+                continue;
+            }
             let source = lane.servers.sources.get(shard.source_idx).await?;
             source.set_isolation(Isolation::Committed).await?;
-            let mut row = Row::default();
-            let take = |values: &[Option<&[u8]>]| {
-                let Some((copied, compared)) = values.split_at_checked(n_copied) else { return };
-                reader.read(compared, &mut row);
+            let take = |row: &Row, copied: &[Option<&[u8]>]| {
                 let Some(seen) = self.seen.get_mut(row.key()) else { return };
-                seen.source.add(&row);
+                seen.source.add(row);
                 let written = match &copy {
                     _ if shard.source_idx != OWN => Err(RepairRefusal::OtherSource),
                     Some(copy) => SourceRow::new(copy, copied).ok_or(RepairRefusal::ValueNotKept),
@@ -195,7 +190,7 @@ impl<'a> Batch<'a> {
                 };
                 self.rows.insert(row.key().to_vec(), written);
             };
-            source.query(&sql, take).await?;
+            source.look_up_with(reader, list, keys, take).await?;
         }
         Ok(())
     }

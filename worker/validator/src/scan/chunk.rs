@@ -24,6 +24,12 @@ use crate::{
 /// After so many undecided attempts, other tables get their turn.
 const MAX_ATTEMPTS: usize = 10;
 
+/// Where the rows of one side of a comparison are read.
+pub(crate) enum Side<'a> {
+    Table(&'a mut Connection, &'a Reader),
+    Shards(&'a Job, &'a mut Sources, &'a Comparison),
+}
+
 #[derive(Clone, Copy)]
 enum Rows<'a> {
     Range(&'a Chunk),
@@ -33,12 +39,12 @@ enum Rows<'a> {
 /// Returns the number of source rows.
 pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, chunk: Chunk) -> Result<u64> {
     let mut lane = job.context.scan_lane().await?;
-    let [source, target] = digests(&job, &mut lane.servers, &comparison, &pass, &chunk, None).await?;
+    let [source, target] = read(&job, &mut lane.servers, &comparison, &pass, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
         settle(&job, &mut lane, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
-            let [source, target] = digests(&job, &mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
+            let [source, target] = read(&job, &mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
             settle(&job, &mut lane, &comparison, source.suspects(&target).unwrap_or_default()).await?;
         }
     }
@@ -46,9 +52,7 @@ pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, c
     Ok(source.n_rows())
 }
 
-/// The digests of the source and of the target. The pass's `driver` side is read by range. With `looks_up`, the other
-/// side is read by the keys found there, if they fit into memory.
-async fn digests(
+async fn read(
     job: &Job,
     servers: &mut Servers,
     comparison: &Comparison,
@@ -56,39 +60,50 @@ async fn digests(
     chunk: &Chunk,
     only: Option<BTreeSet<usize>>,
 ) -> Result<[Digest; 2]> {
-    let (Servers { sources, target }, reader, range) = (servers, &comparison.plan.target, Rows::Range(chunk));
+    let source = Side::Shards(job, &mut servers.sources, comparison);
+    let target = Side::Table(&mut servers.target, &comparison.plan.target);
+    digests(source, target, pass, chunk, only).await
+}
+
+/// The digests of the source and of the target. The pass's `driver` side is read by range. With `looks_up`, the other
+/// side is read by the keys found there, if they fit into memory.
+pub(crate) async fn digests(
+    mut source: Side<'_>,
+    mut target: Side<'_>,
+    pass: &Pass,
+    chunk: &Chunk,
+    only: Option<BTreeSet<usize>>,
+) -> Result<[Digest; 2]> {
+    let range = Rows::Range(chunk);
     let (mut of_source, mut of_target) = (Digest::new(only.clone()), Digest::new(only));
     match (pass.looks_up, pass.driver) {
         (false, _) => {
-            tokio::try_join!(
-                add_shards(job, sources, comparison, range, &mut of_source),
-                add(target, reader, range, &mut of_target)
-            )?;
+            tokio::try_join!(source.read(range, &mut of_source), target.read(range, &mut of_target))?;
         }
         (true, Server::Source) => {
-            add_shards(job, sources, comparison, range, &mut of_source).await?;
-            add(target, reader, of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target).await?;
+            source.read(range, &mut of_source).await?;
+            target.read(of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target).await?;
         }
         (true, Server::Target) => {
-            add(target, reader, range, &mut of_target).await?;
-            add_shards(job, sources, comparison, of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source)
-                .await?;
+            target.read(range, &mut of_target).await?;
+            source.read(of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source).await?;
         }
     }
     Ok([of_source, of_target])
 }
 
-async fn add_shards(
-    job: &Job,
-    sources: &mut Sources,
-    comparison: &Comparison,
-    rows: Rows<'_>,
-    digest: &mut Digest,
-) -> Result<()> {
-    for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-        add(sources.scanned(shard.source_idx, job.began_at).await?, reader, rows, digest).await?;
+impl Side<'_> {
+    async fn read(&mut self, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
+        match self {
+            Self::Table(server, reader) => add(server, reader, rows, digest).await,
+            Self::Shards(job, sources, comparison) => {
+                for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
+                    add(sources.scanned(shard.source_idx, job.began_at).await?, reader, rows, digest).await?;
+                }
+                Ok(())
+            }
+        }
     }
-    Ok(())
 }
 
 async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {

@@ -51,7 +51,7 @@ impl Sources {
         } else {
             let config = self.subtask.source(source_idx);
             let name = format!("read replica of source {}", config.id.source);
-            let mut connection = Connection::open(&self.subtask, config.scan_from(), name).await?;
+            let mut connection = Connection::open(&self.subtask.config, config.scan_from(), name).await?;
             connection.limiter = self.subtask.limiter.clone();
             connection.set_isolation(Isolation::Committed).await?;
             connection
