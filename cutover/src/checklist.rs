@@ -28,6 +28,7 @@ use dm_cutover_rules::{
 use dm_model::shell_word;
 use dm_mysql::ServerFacts;
 
+pub(crate) use self::schema::probe;
 pub use self::{
     accounts::application_hashes,
     definitions::check_object,
@@ -127,7 +128,7 @@ fn is_way_back(migration: &Migration) -> bool {
     migration.sources.iter().all(|source| source.id().as_str() == id)
 }
 
-fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {
+pub(crate) fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {
     let [source, target] = [source, target].map(|it| (it.product(), it.version_number.0, it.version_number.1));
     if source == target { Dialects::Same } else { Dialects::Different }
 }

@@ -5,8 +5,9 @@
 //! - [`write_block`] stops the application's writes to the sources.
 //! - [`proof`] establishes that the target has the sources' rows.
 //! - [`reverse`] plans reverse replication.
+//! - [`repair`] rolls back by comparison, with the help of the first three.
 //!
-//! These four do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and
+//! The first three do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and
 //! the [`Failure`] that ends a step.
 
 mod address;
@@ -16,6 +17,7 @@ mod inventory;
 mod lookout;
 mod migration;
 pub mod proof;
+pub mod repair;
 pub mod reverse;
 mod side;
 mod wait;

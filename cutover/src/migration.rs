@@ -9,6 +9,7 @@ use dm_rules::{
     CaseSensitivity,
     online_ddl::{OnlineDdl, TableKind},
     pattern::Wildcard,
+    row_omission::{RowOmission, RowRules},
 };
 use tokio::sync::watch;
 
@@ -113,6 +114,17 @@ impl Source {
     /// False for a task that only copies.
     pub fn is_replicated(&self) -> bool {
         self.config.mode.has_sync()
+    }
+
+    /// Whether the task's filters keep rows or row changes of the table from the target.
+    pub(crate) fn omits_rows(&self, table: &TableName) -> bool {
+        let has_copy_condition = self.config.mode.has_dump() && self.config.dump.row_condition().is_some();
+        let has_expression_filter = self.config.expression_filters.iter().any(|filter| {
+            filter.schema.eq_ignore_ascii_case(&table.schema) && filter.table.eq_ignore_ascii_case(&table.table)
+        });
+        let event_filter = &self.rules.event_filter;
+        let omission = RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
+        omission.is_some_and(|kind| kind != RowOmission::RefusedEvent)
     }
 
     /// Whether the table belongs to an online schema change.

@@ -6,7 +6,7 @@
 //! cutover makes it *urgent*: it then runs in that mode without a load limit, and reports promptly. This module reads
 //! those results, and no rows. An *idle* subtask is paused or finished; a worker compares it on request.
 
-mod counters;
+pub(crate) mod counters;
 mod data;
 mod drain;
 mod goal;

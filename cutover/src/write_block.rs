@@ -85,10 +85,12 @@ mod kill;
 mod problem;
 mod query;
 mod restriction;
+mod strays;
 mod survey;
 mod user;
 mod watch;
 
+pub(crate) use self::strays::{StrayWrites, Strays};
 pub use self::{
     impose::impose,
     restriction::{admit_reverse, describe, lift, reimpose},

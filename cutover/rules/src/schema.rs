@@ -55,6 +55,11 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
     found
 }
 
+/// The [text](SchemaDifference::text) for a missing column, whose name is quoted.
+pub fn lacks_column(name: &str) -> String {
+    format!("lacks the column {name}")
+}
+
 /// The ALTER TABLE with all repairs, on one line. `None` if there is none.
 pub fn repair(table: &TableName, differences: &[SchemaDifference]) -> Option<String> {
     let mut clauses: Vec<&str> = Vec::new();

@@ -16,6 +16,8 @@ use crate::writers::statement::Names;
 const META_TABLE: &str = "(dm_meta.";
 const INTENT_TABLE: &str = "(dm_meta.dm_ddl_intent)";
 const DDL_MARK: &str = "/* dm:";
+/// The meta table that a rollback by comparison changes before its first write, and in each of its transactions.
+const REPAIR_TABLE: &str = ".dm_repair_fence)";
 
 /// What a task migrates.
 pub trait Scope {
@@ -26,7 +28,7 @@ pub trait Scope {
 }
 
 /// Evaluates the events of one binlog in order. An event may be repeated.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Scan {
     expects_reverse_task: bool,
     /// The current transaction has passed the reverse task's fence.
@@ -35,6 +37,14 @@ pub struct Scan {
     has_intent: bool,
     /// The XA transactions whose changes the scan has seen, until they end.
     prepared: BTreeSet<String>,
+    repair: Option<RepairScan>,
+}
+
+/// The part of [`Scan::for_repair`].
+#[derive(Debug, Clone)]
+struct RepairScan {
+    without_transactions: BTreeSet<TableName>,
+    has_begun: bool,
 }
 
 impl Scan {
@@ -43,8 +53,18 @@ impl Scan {
         Self { expects_reverse_task: true, ..Self::default() }
     }
 
+    /// As [`after_commit`](Self::after_commit), for the writes that a repair would undo. No DDL counts: the repair
+    /// restores the rows that one has removed, and compares the definitions. A change of a table `without_transactions`
+    /// is logged apart from DM's fence, so none counts once a repair has begun.
+    pub fn for_repair(without_transactions: BTreeSet<TableName>) -> Self {
+        Self { repair: Some(RepairScan { without_transactions, has_begun: false }), ..Self::after_commit() }
+    }
+
     /// What the next event changes in the scope, for a message. `None`: nothing.
     pub fn next(&mut self, event_type: &str, info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
+        if self.repair.as_mut().is_some_and(|repair| repair.excuses(event_type, info, flavor)) {
+            return None;
+        }
         match event_type {
             "Gtid" | "Anonymous_Gtid" | "Gtid_tagged" => self.is_fenced = false,
             "Table_map" if self.expects_reverse_task && info.contains(META_TABLE) => {
@@ -69,6 +89,25 @@ impl Scan {
         let is_own = sql.starts_with(DDL_MARK) || (self.has_intent && sql.starts_with("DROP TABLE "));
         self.has_intent &= !is_own;
         is_own && self.expects_reverse_task
+    }
+}
+
+impl RepairScan {
+    fn excuses(&mut self, event_type: &str, info: &str, flavor: Flavor) -> bool {
+        match event_type {
+            "Table_map" => {
+                self.has_begun |= info.ends_with(REPAIR_TABLE);
+                let is_mapped = |table: &TableName| info.ends_with(&format!("({}.{})", table.schema, table.table));
+                self.has_begun && self.without_transactions.iter().any(is_mapped)
+            }
+            "Query" | "Query_compressed" => {
+                let (schema, sql) = split_schema(info);
+                let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
+                let pieces = dm_ddl::pieces(sql, &context, schema);
+                pieces.is_ok_and(|pieces| pieces.iter().all(|piece| piece.kind().treatment() == Treatment::Ddl))
+            }
+            _ => false,
+        }
     }
 }
 
@@ -188,6 +227,15 @@ mod tests {
         ];
         assert_eq!(writes(Scan::after_commit(), &events), [4, 5, 9, 11]);
         assert_eq!(writes(Scan::default(), &events), [2, 4, 5, 8, 9, 10, 11]);
+    }
+
+    #[test]
+    fn a_repair_notices_rows_of_others_but_neither_ddl_nor_its_own() {
+        let (begin, rows) = (("Gtid", ""), ("Table_map", "table_id: 3 (my.shop.t)"));
+        let (fence, myisam) = (("Table_map", "table_id: 1 (meta.dm_repair_fence)"), ("Table_map", "(my.shop.m)"));
+        let drop = ("Query", "use `my.shop`; DROP TABLE `t`");
+        let events = [begin, myisam, drop, begin, fence, begin, myisam, begin, rows];
+        assert_eq!(writes(Scan::for_repair([TableName::new("my.shop", "m")].into()), &events), [1, 8]);
     }
 
     #[test]

@@ -218,7 +218,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-async fn probe(config: &DbConfig) -> dm_mysql::Result<(ServerFacts, Capabilities)> {
+pub(crate) async fn probe(config: &DbConfig) -> dm_mysql::Result<(ServerFacts, Capabilities)> {
     let mut conn = Connector::new(config, Purpose::Check).connect().await?;
     let facts = dm_mysql::facts(&mut conn).await?;
     let found = capabilities::of_target(&mut conn, &facts).await?;

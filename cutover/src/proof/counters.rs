@@ -59,10 +59,7 @@ impl Counters {
         let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let mut target = migration.connect_target().await?;
         for server in sources.iter_mut().chain([&mut target]) {
-            // Otherwise MySQL 8 answers from a cache that may be a day old. Other servers have neither.
-            if server.facts().flavor == Flavor::MySql && server.facts().is_at_least(8, 0) && !server.facts().is_tidb {
-                server.execute("SET SESSION information_schema_stats_expiry = 0").await?;
-            }
+            bypass_cache(server).await?;
         }
         let sequences = inventory.sequences.iter().map(|it| (it.clone(), None)).collect();
         Ok(Self { tables, sequences, sources, target })
@@ -146,8 +143,16 @@ impl Counters {
     }
 }
 
+/// Prepares a session for [`read`]. MySQL 8 would answer from a cache that may be a day old; other servers have none.
+pub(crate) async fn bypass_cache(server: &mut Inspector) -> Result<()> {
+    if server.facts().flavor == Flavor::MySql && server.facts().is_at_least(8, 0) && !server.facts().is_tidb {
+        server.execute("SET SESSION information_schema_stats_expiry = 0").await?;
+    }
+    Ok(())
+}
+
 /// The next ID of each of `tables` that exists, in one query.
-async fn read(server: &mut Inspector, tables: Vec<&TableName>) -> Result<BTreeMap<TableName, u64>> {
+pub(crate) async fn read(server: &mut Inspector, tables: Vec<&TableName>) -> Result<BTreeMap<TableName, u64>> {
     if tables.is_empty() {
         return Ok(BTreeMap::new());
     }

@@ -16,11 +16,7 @@ use dm_model::{
     shell_word,
 };
 use dm_mysql::inspector::Inspector;
-use dm_rules::{
-    block_allow::is_meta_schema,
-    online_ddl::TableKind,
-    row_omission::{RowOmission, RowRules},
-};
+use dm_rules::{block_allow::is_meta_schema, online_ddl::TableKind};
 
 use crate::{
     Failure, Inventory, Migration, Result, Source,
@@ -204,16 +200,8 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
     if let Some(column) = inventory.ignored_columns.first() {
         return Some(ReverseProblem::IgnoredColumns { column: column.clone() });
     }
-    let has_copy_condition = source.config.mode.has_dump() && source.config.dump.row_condition().is_some();
     let mut tables = inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
-    let filtered = tables.find(|table| {
-        let has_expression_filter = source.config.expression_filters.iter().any(|filter| {
-            filter.schema.eq_ignore_ascii_case(&table.schema) && filter.table.eq_ignore_ascii_case(&table.table)
-        });
-        let event_filter = &source.rules.event_filter;
-        let omission = RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
-        omission.is_some_and(|it| it != RowOmission::RefusedEvent)
-    });
+    let filtered = tables.find(|table| source.omits_rows(table));
     filtered.map(|table| ReverseProblem::FilteredRows { table: table.clone() })
 }
 

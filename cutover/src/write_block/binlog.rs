@@ -21,9 +21,11 @@ pub(crate) struct Cursor {
     pub(crate) server_uuid: String,
     pub(crate) location: Location,
     scan: Scan,
+    /// A look reads on after a write, and reports the last one.
+    wants_last: bool,
 }
 
-/// The first write that a look has found.
+/// The write that a look has found: the first one, unless the cursor wants the last.
 pub(crate) struct Write {
     pub(crate) what: String,
     /// The start of its transaction.
@@ -34,12 +36,16 @@ impl Cursor {
     pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
         let no_binlog = || BlockProblem::Setting { side: source.side(), violation: Violation::BinlogOff };
         let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
-        Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default() })
+        Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default(), wants_last: false })
     }
 
     /// The reverse task's writes do not count for it.
     pub(crate) fn at_commit_point(server_uuid: String, location: Location) -> Self {
-        Self { server_uuid, location, scan: Scan::after_commit() }
+        Self { server_uuid, location, scan: Scan::after_commit(), wants_last: false }
+    }
+
+    pub(crate) fn for_last_write(server_uuid: String, location: Location, scan: Scan) -> Self {
+        Self { server_uuid, location, scan, wants_last: true }
     }
 
     /// Moves to the end of the binlog. The inner error says that the binlog does not continue the one read so far.
@@ -60,8 +66,8 @@ impl Cursor {
         let mut write = None;
         for file in files {
             let offset = if file == from.file { from.offset } else { BinlogPosition::FIRST_OFFSET };
-            write = self.read_file(source, server, BinlogPosition::new(file, offset), &end.position).await?;
-            if write.is_some() {
+            write = self.read_file(source, server, BinlogPosition::new(file, offset), &end.position).await?.or(write);
+            if write.is_some() && !self.wants_last {
                 break;
             }
         }
@@ -77,6 +83,7 @@ impl Cursor {
         end: &BinlogPosition,
     ) -> dm_mysql::Result<Option<Write>> {
         let (flavor, mut start, mut n_events) = (server.facts().flavor, at.offset, PAGE_EVENTS);
+        let mut write = None;
         while at.is_before(end) {
             let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}", literal(&at.file), at.offset);
             let mut page: Vec<EventLine> = server.query(&sql).await?;
@@ -87,7 +94,10 @@ impl Cursor {
                 }
                 let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
                 if let Some(what) = self.scan.next(event_type, &info, flavor, source) {
-                    return Ok(Some(Write { what, position: BinlogPosition::new(at.file, start) }));
+                    write = Some(Write { what, position: BinlogPosition::new(at.file.clone(), start) });
+                    if !self.wants_last {
+                        return Ok(write);
+                    }
                 }
             }
             if page.len() < n_events {
@@ -98,7 +108,7 @@ impl Cursor {
                 None => n_events *= 2,
             }
         }
-        Ok(None)
+        Ok(write)
     }
 }
 

@@ -3,7 +3,7 @@
 use dm_ddl::table::{Column, DataType, DefaultValue, print};
 use dm_model::name::quote_identifier;
 
-use super::{SchemaDifference, Shard, ShownTable};
+use super::{SchemaDifference, Shard, ShownTable, lacks_column};
 use crate::tokens::Dialects;
 
 /// Whether the order of the columns counts. A merged table cannot have that of all its shards.
@@ -37,7 +37,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
             faults.iter_mut().for_each(|it| it.push("at another position".to_owned()));
         }
         let (text, verb) = match faults {
-            None => (format!("lacks the column {name}"), "ADD"),
+            None => (lacks_column(&name), "ADD"),
             Some(faults) if faults.is_empty() => continue,
             Some(faults) => (format!("has {name} {}", faults.join(" and ")), "MODIFY"),
         };

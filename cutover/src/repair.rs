@@ -1,0 +1,266 @@
+//! The rollback by comparison: makes the former source's rows equal to the target's, without a binlog of the target
+//! (ADR 111). The [`Migration`] is always that of the *cutover*, so its source is the former source.
+//!
+//! 1. The cutover stores a [`baseline`] of how the table definitions of its two sides differ.
+//! 2. [`Repair::plan`] evaluates the safeguards, and [`Repair::measure`] compares all rows. Neither changes anything.
+//! 3. The caller records in Raft that a repair has begun, and stops the reverse task. [`Repair::begin`] drops the former
+//!    source's triggers, and [`Repair::first_pass`] repairs while the application still writes to the target.
+//! 4. The caller blocks the target. [`Repair::finish`] compares and repairs again, and raises the counters.
+//! 5. The caller creates the triggers again, and opens the former source.
+//!
+//! A [`Worker`] reads and writes the rows (ADR 76). It keeps no state, so after any failure the steps can be repeated from
+//! the second on. Whoever opens the former source after a failure calls [`revoke`] first.
+
+mod counters;
+mod definitions;
+mod problem;
+mod readiness;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_cutover_machine::{
+    CommitPoint,
+    checklist::{Finding, Severity},
+    plan::{Program, Role, WriteBlock},
+};
+use dm_ddl::table::engine_without_transactions;
+use dm_model::{TableName, error::Report, human::plural};
+use dm_mysql::inspector::Inspector;
+use dm_store::repair_fence;
+use dm_validation::reconciliation::{Mode, TablePair};
+pub use dm_validation::reconciliation::{Request, Tally};
+use tokio::time::Instant;
+
+pub use self::readiness::ineligibility;
+use self::{definitions::Definitions, problem::RepairProblem};
+use crate::{
+    Blockers, Failure, Inventory, Migration, Result, Source, checklist,
+    write_block::{self, StrayWrites},
+};
+
+/// The name of the [`baseline`] among the files of a cutover's record.
+pub const BASELINE: &str = "baseline";
+
+/// Runs the job that compares and writes rows.
+pub trait Worker: Sync {
+    /// Dropping the future ends the job. The inner error is the worker's own.
+    fn reconcile(&self, request: Request) -> impl Future<Output = Result<std::result::Result<Tally, Report>>> + Send;
+}
+
+/// What the cutover has recorded.
+#[derive(Debug, Clone, Copy)]
+pub struct Recorded<'a> {
+    pub point: &'a CommitPoint,
+    pub programs: &'a [Program],
+    /// The result of [`baseline`].
+    pub baseline: &'a str,
+}
+
+/// A planned repair of the former source. It holds no connection.
+pub struct Repair {
+    findings: Vec<Finding>,
+    tables: Vec<TablePair>,
+    ends_in_2038: bool,
+    /// The former source's triggers that the cutover can create again.
+    triggers: Vec<Program>,
+    /// How the table definitions differed when the repair was planned, in the form of a [`baseline`].
+    differences: BTreeSet<String>,
+    strays: StrayWrites,
+}
+
+/// The result of [`Repair::measure`].
+#[derive(Debug, Clone, Copy)]
+pub struct Measurement {
+    pub tally: Tally,
+    /// The duration of the comparison, which is about that of [`Repair::finish`] after a first pass.
+    pub elapsed: Duration,
+}
+
+/// How the table definitions of the two sides differ before a cutover, for [`Recorded::baseline`]. Empty for a task
+/// that cannot be rolled back by comparison.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn baseline(migration: &Migration, inventory: &Inventory) -> Result<String> {
+    if ineligibility(migration, inventory).is_some() {
+        return Ok(String::new());
+    }
+    let definitions = Box::pin(Definitions::compare(migration, inventory)).await?;
+    Ok(Vec::from_iter(definitions.differences()).join("\n"))
+}
+
+/// Ends the permission of any worker to write to the former source, on which `session` is. A transaction of a worker that
+/// is under way commits before this returns, or never. It can be repeated, and needs no earlier repair.
+///
+/// # Errors
+/// The former source refuses that, or does not answer.
+pub async fn revoke(migration: &Migration, session: &mut Inspector) -> Result<()> {
+    Ok(repair_fence::revoke(session, &former_source(migration).config).await?)
+}
+
+impl Repair {
+    /// Evaluates the safeguards. The repair may begin only if its [`findings`](Self::findings) allow that.
+    ///
+    /// # Errors
+    /// The task's [`ineligibility`], or a server does not answer.
+    pub async fn plan(migration: &Migration, recorded: Recorded<'_>) -> Result<Self> {
+        migration.say("the comparison of the table definitions");
+        let inventory = Box::pin(Inventory::read(migration)).await?;
+        Failure::unless_empty(Vec::from_iter(ineligibility(migration, &inventory)))?;
+        let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
+        let mut findings = definitions.findings(migration, &recorded.baseline.lines().map(str::to_owned).collect());
+
+        let (source, tables) = (former_source(migration), definitions.tables().to_vec());
+        let triggers: Vec<Program> =
+            recorded.programs.iter().filter(|program| program.role == Role::SourceTrigger).cloned().collect();
+        findings.extend(readiness::of_tables(migration, &inventory));
+        findings.extend(Box::pin(readiness::of_server(source, &tables, &triggers)).await?);
+
+        migration.say(format!("the binlog of {}, in which DM looks for writes since the cutover", source.side()));
+        let mut strays = StrayWrites::since(source, recorded.point, without_transactions(&inventory));
+        findings.extend(Box::pin(stray_writes(source, &mut strays)).await?);
+        let (differences, ends_in_2038) = (definitions.differences(), definitions.ends_in_2038());
+        Ok(Self { findings, tables, ends_in_2038, triggers, differences, strays })
+    }
+
+    /// What the safeguards have found.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Compares all rows, and changes nothing. Rows that the application is changing count as different.
+    ///
+    /// # Errors
+    /// No worker answers, or it cannot read a table.
+    pub async fn measure(&self, migration: &Migration, worker: &impl Worker) -> Result<Measurement> {
+        let began = Instant::now();
+        let tally = self.run(migration, worker, Mode::Compare).await?;
+        Ok(Measurement { tally, elapsed: began.elapsed() })
+    }
+
+    /// Lets DM write to the former source, on which `session` is, while `block` keeps the application out, and drops
+    /// the triggers there. The connections that proxies have `held` stay open. It can be repeated.
+    ///
+    /// # Errors
+    /// The former source refuses a change, or does not answer.
+    pub async fn begin(
+        &self,
+        migration: &Migration,
+        session: &mut Inspector,
+        block: &WriteBlock,
+        held: &BTreeSet<u64>,
+    ) -> Result<()> {
+        Box::pin(write_block::admit_reverse(session, block, held)).await?;
+        repair_fence::create(session, &former_source(migration).config).await?;
+        for trigger in &self.triggers {
+            migration.say_held_up(format!("the metadata lock to remove {}", trigger.title), Blockers::Sources);
+            checklist::remove(session, trigger).await?;
+        }
+        Ok(())
+    }
+
+    /// Repairs the former source while the application writes to the target, so that little is left for the outage.
+    ///
+    /// # Errors
+    /// As [`finish`](Self::finish), except that rows may remain different.
+    pub async fn first_pass(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+        worker: &impl Worker,
+    ) -> Result<Tally> {
+        let tally = Box::pin(self.write(migration, session, worker, Mode::FirstPass)).await?;
+        // The outage then neither alters tables whose counters stand still, nor reads the binlog of this pass.
+        let inventory = Box::pin(Inventory::read(migration)).await?;
+        Box::pin(counters::raise(migration, &inventory, session)).await?;
+        self.require_no_stray_write(migration).await?;
+        Ok(tally)
+    }
+
+    /// Succeeds only if the former source has exactly the target's rows, and gives out no ID that the target has used.
+    /// Nobody may write to the target meanwhile. No worker can write to the former source afterwards.
+    ///
+    /// # Errors
+    /// A row cannot be repaired, a table definition has changed since the plan, somebody else has written to the former
+    /// source, or a server or the worker does not answer.
+    pub async fn finish(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+        worker: &impl Worker,
+    ) -> Result<Tally> {
+        let (tables, differences) = (self.tables.clone(), self.differences.clone());
+        let unchanged = async {
+            let inventory = Box::pin(Inventory::read(migration)).await?;
+            let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
+            if definitions.tables() != tables || !definitions.differences().is_subset(&differences) {
+                return Err(Failure::from(RepairProblem::Changed));
+            }
+            Ok(inventory)
+        };
+        let written = self.write(migration, session, worker, Mode::FinalPass);
+        let (inventory, tally) = tokio::try_join!(Box::pin(unchanged), Box::pin(written))?;
+        Box::pin(counters::raise(migration, &inventory, session)).await?;
+        self.require_no_stray_write(migration).await?;
+        Ok(tally)
+    }
+
+    /// Runs a job that writes. Each has a token of its own, so an abandoned job cannot disturb a later one.
+    async fn write(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+        worker: &impl Worker,
+        mode: fn(u64) -> Mode,
+    ) -> Result<Tally> {
+        let token: u64 = rand::random();
+        self.require_no_stray_write(migration).await?;
+        repair_fence::grant(session, &former_source(migration).config, token).await?;
+        let tally = self.run(migration, worker, mode(token)).await?;
+        revoke(migration, session).await?;
+        Ok(tally)
+    }
+
+    async fn run(&self, migration: &Migration, worker: &impl Worker, mode: Mode) -> Result<Tally> {
+        migration.say(format!("the comparison of {} by a worker", plural(self.tables.len(), "table")));
+        let request = Request {
+            source_address: former_source(migration).config.from.address(),
+            tables: self.tables.clone(),
+            ends_in_2038: self.ends_in_2038,
+            mode,
+        };
+        worker.reconcile(request).await?.map_err(problem::of_worker)
+    }
+
+    /// The operator has accepted only the writes that the plan has reported.
+    async fn require_no_stray_write(&mut self, migration: &Migration) -> Result<()> {
+        let found = Box::pin(stray_writes(former_source(migration), &mut self.strays)).await?;
+        Failure::unless_empty(Vec::from_iter(found))
+    }
+}
+
+/// An eligible task has exactly one source.
+fn former_source(migration: &Migration) -> &Source {
+    &migration.sources[0]
+}
+
+/// The finding for the writes since the last look. An operator accepts it once the target has them, too.
+async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Option<Finding>> {
+    let (server, since) = (source.side(), strays.position().clone());
+    let problem = match strays.look(source).await? {
+        write_block::Strays::None => return Ok(None),
+        write_block::Strays::Last { what, position } => RepairProblem::Written { server, since, what, position },
+        write_block::Strays::Unknown => RepairProblem::BinlogGone { server, since },
+    };
+    Ok(Some(Finding::new(Severity::Blocks, &problem)))
+}
+
+/// The former source's tables and sequences whose changes are logged apart from the transaction that makes them.
+fn without_transactions(inventory: &Inventory) -> BTreeSet<TableName> {
+    let shards = inventory.tables.values().flat_map(|table| &table.shards);
+    let tables = shards.filter(|shard| {
+        definitions::parse(&shard.create_sql).is_some_and(|def| engine_without_transactions(&def).is_some())
+    });
+    let sequences = inventory.sequences.iter().map(|sequence| sequence.name.clone());
+    tables.map(|shard| shard.name.clone()).chain(sequences).collect()
+}

@@ -1,0 +1,59 @@
+//! Raises the former source's AUTO_INCREMENT counters and sequences, so that it gives out no ID that the target has used.
+//!
+//! The repaired rows raise a counter, but IDs that the target has spent on rolled-back or deleted rows do not. TiDB's
+//! SHOW CREATE TABLE has the end of the ranges that its servers have cached, which may exceed the column's type. Its
+//! `information_schema` has the next ID of the tidb-server that answers, so that one is used. Repeating it does no harm.
+
+use dm_cutover_rules::counter::Counter;
+use dm_model::TableName;
+use dm_mysql::inspector::Inspector;
+
+use crate::{Inventory, Migration, Result, proof::counters};
+
+/// Tells the readers of the former source's binlog that the statement is DM's.
+const MARK: &str = "/* dm:rollback */";
+
+/// `session` is on the former source, which has the target's rows by now.
+pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session: &mut Inspector) -> Result<()> {
+    migration.say("the AUTO_INCREMENT counters of the former source");
+    let (mut counted, mut source_names, mut target_names) = (Vec::new(), Vec::new(), Vec::new());
+    for table in inventory.tables.values() {
+        let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else { continue };
+        let in_target = table.create_sql.as_deref().and_then(Counter::parse);
+        if let (Some(counter), Some(Counter::Increment { column, .. })) = (Counter::parse(&shard.create_sql), in_target)
+            && counter.next_of(&column).is_some()
+        {
+            counted.push((&shard.name, &table.name, counter));
+            source_names.push(&shard.name);
+            target_names.push(&table.name);
+        }
+    }
+    let mut target = migration.connect_target().await?;
+    counters::bypass_cache(&mut target).await?;
+    counters::bypass_cache(session).await?;
+    let used = counters::read(&mut target, target_names).await?;
+    let own = counters::read(session, source_names).await?;
+    for (name, in_target, counter) in counted {
+        if let Some(next) = used.get(in_target).copied().filter(|next| Some(next) > own.get(name)) {
+            migration.say(format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}"));
+            session.execute(&format!("{MARK} {}", counter.raise(name, next))).await?;
+        }
+    }
+    for sequence in &inventory.sequences {
+        if let Some(value) = first_uncached(&mut target, &sequence.target).await? {
+            // SETVAL never moves a sequence back.
+            session.execute(&format!("DO SETVAL({}, {value}, 0)", sequence.name)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The first value that the sequence has certainly not given out. No row shows which of the cached values were used.
+async fn first_uncached(target: &mut Inspector, sequence: &TableName) -> Result<Option<i128>> {
+    if !target.facts().is_tidb {
+        return Ok(target.query::<i128>(&format!("SELECT next_not_cached_value FROM {sequence}")).await?.pop());
+    }
+    let sql = format!("SHOW TABLE {sequence} NEXT_ROW_ID");
+    let allocators: Vec<(String, String, Option<String>, i128, String)> = target.query(&sql).await?;
+    Ok(allocators.into_iter().find(|(.., kind)| kind == "SEQUENCE").map(|(.., next, _)| next))
+}

@@ -1,0 +1,96 @@
+//! Why a rollback by comparison is impossible, or must wait; each with its code and fix.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_model::{
+    BinlogPosition, TableName,
+    error::{Class, Code, Coded, Level, Report, Scope},
+};
+
+use crate::{Failure, Side};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RepairProblem {
+    #[error("DM cannot roll back by comparison, because the task has {n_sources} sources")]
+    SeveralSources { n_sources: usize },
+    #[error("DM cannot roll back by comparison, because the task merges tables into {table}")]
+    Merged { table: TableName },
+    #[error("DM cannot roll back by comparison, because the task's filters leave out rows or changes of {table}")]
+    Filtered { table: TableName },
+    #[error("somebody has written to the former source {server} since {since}, most recently {what} at {position}")]
+    Written { server: Side, since: BinlogPosition, what: String, position: BinlogPosition },
+    #[error("DM cannot look for writes to the former source {server}, which no longer has its binlog from {since} on")]
+    BinlogGone { server: Side, since: BinlogPosition },
+    #[error("the table {table} was created in the target after the cutover, and the former source lacks it")]
+    Created { table: TableName },
+    #[error("the target lacks the table {table}, which the former source has")]
+    Dropped { table: TableName },
+    #[error("a table was altered after the cutover: in the former source, {table} {differences}")]
+    Altered { table: TableName, differences: String },
+    #[error("DM cannot parse the definitions of the table {table}")]
+    Unparsed { table: TableName },
+    #[error("a table was created, dropped or altered during the rollback")]
+    Changed,
+    #[error(
+        "the repair would fire these triggers of the former source, which the cutover has not recorded: {triggers}"
+    )]
+    Triggers { triggers: String },
+    #[error("DM's user in the former source {server} lacks privileges for the repair")]
+    Unprivileged { server: Side },
+    #[error("the former source {server} is a replica, so the repair would write to it and not to its primary")]
+    Replica { server: Side },
+    #[error("the repair cannot insert into {table}, because the ignored column {column} has no default")]
+    NoDefault { table: TableName, column: String },
+    #[error("{table} has no unique key, so each row that the target has updated loses its ignored columns")]
+    IgnoredWithoutKey { table: TableName },
+    #[error("the cutover has skipped {table}, so the former source keeps its own rows of that table")]
+    Skipped { table: TableName },
+}
+
+impl Coded for RepairProblem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::SeveralSources { .. } | Self::Merged { .. } | Self::Filtered { .. } => (
+                62640,
+                "Roll back with `--method discard`, and apply the target's changes to the former source yourself.",
+            ),
+            Self::Written { .. } => (
+                62641,
+                "The repair would undo these writes. Stop their client, read the binlog from the first position on, and copy what the target lacks to it. Then accept the finding.",
+            ),
+            Self::BinlogGone { .. } => (
+                62642,
+                "The repair would undo such writes. Make sure that there were none, or that the target has them. Then accept the finding.",
+            ),
+            Self::Created { .. } => {
+                (62643, "Create the table in the former source, and the rollback fills it. Or drop it in the target.")
+            }
+            Self::Dropped { .. } => (
+                62644,
+                "Drop the table in the former source, too, or rename it there if it was renamed. Or restore it in the target.",
+            ),
+            Self::Altered { .. } => (62645, "Alter the table in the former source, or undo the change in the target."),
+            Self::Unparsed { .. } => (62646, "Roll back with `--method discard`, and report the table's definition."),
+            Self::Changed => (62647, "Repeat the rollback. Its checklist names the table."),
+            Self::Triggers { .. } => {
+                (62648, "Save their definitions and drop them. Create them again after the rollback.")
+            }
+            Self::Unprivileged { .. } => (62649, "Grant them there as an administrator."),
+            Self::Replica { .. } => (62650, "If the former source was promoted, run RESET REPLICA ALL there."),
+            Self::NoDefault { .. } => (62651, "Give the column a default in the former source."),
+            Self::IgnoredWithoutKey { .. } => {
+                (62652, "Save the values of the ignored columns if you need them. Then accept the finding.")
+            }
+            Self::Skipped { .. } => {
+                (62653, "Copy what you need of that table to the former source yourself, after the rollback.")
+            }
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// The failure for an error that the worker has reported, with its own code and workaround.
+pub(super) fn of_worker(report: Report) -> Failure {
+    let Report { code, message, raw_cause, workaround, .. } = report;
+    let text = if raw_cause.is_empty() { message } else { format!("{message}: {raw_cause}") };
+    Failure(vec![Finding { severity: Severity::Fatal, code, text, fix: workaround, command: String::new(), id: None }])
+}

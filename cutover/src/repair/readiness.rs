@@ -1,0 +1,110 @@
+//! Whether the task, its tables and the former source allow a repair. It only reads.
+
+use std::collections::BTreeSet;
+
+use dm_cutover_machine::{
+    checklist::{Finding, Severity},
+    plan::Program,
+};
+use dm_ddl::table::{Column, Index, IndexOn, Table, print};
+use dm_model::{
+    TableName,
+    human::short_list,
+    name::quote_identifier,
+    privilege::{Databases, Duty},
+};
+use dm_validation::reconciliation::TablePair;
+
+use super::{definitions, problem::RepairProblem};
+use crate::{Inventory, Migration, Result, Source};
+
+const TRIGGERS: &str = "SELECT trigger_schema, trigger_name, event_object_table FROM information_schema.triggers";
+
+/// Why the task can never be rolled back by comparison: a row that the target lacks would not be a deleted one, or a row
+/// that it has would not belong to one known table.
+pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
+    let problem = match migration.sources.as_slice() {
+        [source] => inventory.tables.values().find_map(|table| match table.shards.as_slice() {
+            [shard] if shard.extracted.is_empty() => {
+                source.omits_rows(&shard.name).then(|| RepairProblem::Filtered { table: shard.name.clone() })
+            }
+            _ => Some(RepairProblem::Merged { table: table.name.clone() }),
+        })?,
+        sources => RepairProblem::SeveralSources { n_sources: sources.len() },
+    };
+    Some(Finding::new(Severity::Fatal, &problem))
+}
+
+/// The findings about what the task has left out: skipped tables, and ignored columns.
+pub(super) fn of_tables(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for table in inventory.tables.values() {
+        if migration.skips(&table.name) {
+            findings.push(Finding::new(Severity::Blocks, &RepairProblem::Skipped { table: table.name.clone() }));
+            continue;
+        }
+        for shard in table.shards.iter().filter(|shard| !shard.projection.keeps_all()) {
+            let Some(def) = definitions::parse(&shard.create_sql) else { continue };
+            let is_ignored = |column: &&Column| shard.projection.ignores(&column.name) && column.generated.is_none();
+            let ignored: Vec<&Column> = def.columns.iter().filter(is_ignored).collect();
+            if !ignored.is_empty() && !has_row_key(&shard.projection.table(&def)) {
+                let problem = RepairProblem::IgnoredWithoutKey { table: shard.name.clone() };
+                findings.push(Finding::new(Severity::Blocks, &problem));
+            }
+            let is_required = |column: &&Column| !column.nullable && column.default.is_none() && !column.auto_increment;
+            for column in ignored.into_iter().filter(is_required) {
+                let problem =
+                    RepairProblem::NoDefault { table: shard.name.clone(), column: quote_identifier(&column.name) };
+                let optional = print::column(&Column { nullable: true, ..column.clone() });
+                let sql = format!("ALTER TABLE {} MODIFY {optional};", shard.name);
+                let command = migration.sources[shard.source_idx].address().script([sql]);
+                findings.push(Finding::new(Severity::Fatal, &problem).with_command(command));
+            }
+        }
+    }
+    findings
+}
+
+/// The findings about the former source. `droppable` are the triggers that the cutover can create again.
+pub(super) async fn of_server(source: &Source, tables: &[TablePair], droppable: &[Program]) -> Result<Vec<Finding>> {
+    let (mut server, mut findings) = (source.connect().await?, Vec::new());
+    let mut databases = Databases::default().with_meta_schema(&source.config.meta_schema);
+    databases.names.extend(tables.iter().map(|table| table.source.schema.clone()));
+    let mut duties = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
+    duties.extend(server.facts().read_only.then_some(Duty::OverrideReadOnly));
+    let grants = server.grants().await?.statements_for(&duties, &databases);
+    if !grants.is_empty() {
+        let problem = RepairProblem::Unprivileged { server: source.side() };
+        findings.push(Finding::new(Severity::Fatal, &problem).with_command(source.address().script(grants)));
+    }
+    if server.replica_channels().await?.is_some_and(|channels| !channels.is_empty()) {
+        findings.push(Finding::new(Severity::Fatal, &RepairProblem::Replica { server: source.side() }));
+    }
+
+    let repaired: BTreeSet<&TableName> = tables.iter().map(|table| &table.source).collect();
+    let mut unknown = Vec::new();
+    for (schema, name, table) in server.query::<(String, String, String)>(TRIGGERS).await? {
+        let trigger = TableName::new(schema.as_str(), name);
+        let title = format!("TRIGGER {trigger}");
+        if repaired.contains(&TableName::new(schema, table)) && droppable.iter().all(|known| known.title != title) {
+            unknown.push(trigger);
+        }
+    }
+    if !unknown.is_empty() {
+        let command = source.address().script(unknown.iter().map(|trigger| format!("DROP TRIGGER {trigger};")));
+        let problem = RepairProblem::Triggers { triggers: short_list(&unknown) };
+        findings.push(Finding::new(Severity::Fatal, &problem).with_command(command));
+    }
+    Ok(findings)
+}
+
+/// Whether a unique key has only columns that are NOT NULL.
+fn has_row_key(table: &Table) -> bool {
+    let is_total = |key: &Index| {
+        key.parts.iter().all(|part| match &part.on {
+            IndexOn::Column(name) => table.column(name).is_some_and(|(_, column)| !column.nullable),
+            IndexOn::Expression(_) => false,
+        })
+    };
+    table.unique_keys().any(is_total)
+}
