@@ -43,7 +43,7 @@ impl Page {
         let checklist = response.checklist.clone().unwrap_or_default();
         let verdict = match (checklist.ready, checklist.may_start) {
             (true, _) => {
-                good(self.prose(0, &format!("{} To cut over, run this command without --dry-run.", checklist.verdict)))
+                good(self.prose(0, &format!("{} To proceed, run this command without --dry-run.", checklist.verdict)))
             }
             (false, true) => notable(self.prose(
                 0,
