@@ -20,6 +20,7 @@ mod out;
 mod precheck;
 mod prompt;
 mod refusal;
+mod signals;
 mod suggestion;
 mod summary;
 mod view;

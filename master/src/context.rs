@@ -2,7 +2,7 @@
 
 pub mod access;
 pub(crate) mod admission;
-mod cutovers;
+pub(crate) mod cutovers;
 pub(crate) mod destinations;
 mod in_flight;
 pub mod lanes;

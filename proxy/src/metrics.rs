@@ -34,7 +34,7 @@ impl Collector for ProxyCollector {
         let (sides, side) =
             ([Side::Source, Side::Target].map(Side::as_str), status.directive.map(|it| it.side.as_str()));
         for (name, help, label, values, current) in [
-            ("proxy_side", "1 for the server that the application belongs on", "side", &sides[..], side),
+            ("proxy_side", "1 for the server that is the primary", "side", &sides[..], side),
             ("proxy_state", "1 for the state that list-member shows", "state", &STATES[..], Some(status.as_str())),
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

@@ -24,3 +24,5 @@ mod read_replica;
 mod refusals;
 #[path = "migrate/shard_column.rs"]
 mod shard_column;
+#[path = "migrate/signals.rs"]
+mod signals;

@@ -27,9 +27,8 @@ use dm_proto::{
 use dm_traffic::Commands;
 use tokio::time::sleep;
 
-pub(super) use self::link::list;
+pub(super) use self::{link::list, progress::activity};
 use self::{
-    follow::Interrupts,
     link::{Link, Refused},
     progress::say,
 };
@@ -38,6 +37,7 @@ use crate::{
     app::Globals,
     args::cutover::{CutoverArgs, RollbackArgs, Subject, Verb},
     files, out,
+    signals::Interrupts,
     view::{self, cutover::Page},
 };
 
@@ -50,6 +50,14 @@ enum Role {
     /// It has started the cutover, which is undone if it disappears or is interrupted.
     Attendant,
     Observer,
+}
+
+/// How much a report for people says. JSON always has everything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    /// A few lines, if the state allows that.
+    Brief,
+    Full,
 }
 
 pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result<CommandOutput> {
@@ -98,7 +106,7 @@ impl<'a> Invocation<'a> {
             }
             Some(Verb::Status(_)) => {
                 let last = self.existing().await?;
-                return self.report(last, |status| !has_lasting_finding(status)).await;
+                return self.report_with(last, |status| !has_lasting_finding(status), Detail::Full).await;
             }
             Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
             Some(Verb::Continue(_)) => CutoverOp::ContinueCutover,
@@ -194,8 +202,18 @@ impl<'a> Invocation<'a> {
         self.report(ended, is_success).await
     }
 
+    async fn report(self, status: CutoverStatus, is_success: fn(&CutoverStatus) -> bool) -> Result<CommandOutput> {
+        let detail = if is_success(&status) { Detail::Brief } else { Detail::Full };
+        self.report_with(status, is_success, detail).await
+    }
+
     /// The outcome is known, so a failure to get or write the files is only a warning.
-    async fn report(mut self, status: CutoverStatus, is_success: fn(&CutoverStatus) -> bool) -> Result<CommandOutput> {
+    async fn report_with(
+        mut self,
+        status: CutoverStatus,
+        is_success: fn(&CutoverStatus) -> bool,
+        detail: Detail,
+    ) -> Result<CommandOutput> {
         let mut response = match self.link.with_files().await {
             Ok(response) if response.cutover.as_ref().is_some_and(|it| it.id == status.id) => response,
             other => {
@@ -215,7 +233,9 @@ impl<'a> Invocation<'a> {
                 say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("status")));
                 Vec::new()
             });
-        let page = Page::new(self.globals.dmctl(), &status.task).report(&status, &response.commands, &paths);
+        let page = Page::new(self.globals.dmctl(), &status.task);
+        let brief = page.brief(&status, &paths).filter(|_| detail == Detail::Brief);
+        let page = brief.unwrap_or_else(|| page.report(&status, &response.commands, &paths));
         (response.result, response.msg) = (is_success(&status), status.summary.clone());
         response.cutover = Some(status);
         let json = CommandOutput::json(&response, "pb.CutoverResponse", response.result)?;

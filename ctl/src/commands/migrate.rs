@@ -24,7 +24,6 @@ use dm_migration::{
 };
 use dm_model::error::{Report, Retry};
 use dm_proto::pb::CutoverStatus;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
     local_cluster::LocalCluster,
@@ -35,6 +34,7 @@ use super::{CommandOutput, connect};
 use crate::{
     app::Globals,
     args::migrate::{MigrateArgs, MigrateLimits},
+    signals::Interrupts,
 };
 
 pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandOutput> {
@@ -108,8 +108,7 @@ struct MigrationRun {
 impl MigrationRun {
     /// `master` is `None` if it has not been started yet.
     async fn run(mut self, master: Option<Master>, plan: Plan) -> Result<String> {
-        // SIGHUP keeps its disposition, so that `nohup` works.
-        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut interrupts = Interrupts::listen()?;
         let work = async {
             let mut master = match master {
                 Some(master) => master,
@@ -124,14 +123,13 @@ impl MigrationRun {
         };
         let outcome = tokio::select! {
             biased;
-            _ = interrupt.recv() => None,
-            _ = terminate.recv() => None,
+            () = interrupts.any() => None,
             outcome = work => Some(outcome),
         };
         if self.local.is_some() {
             tokio::select! {
                 biased;
-                _ = interrupt.recv() => {}
+                () = interrupts.ctrl_c() => {}
                 () = self.stop() => {}
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! Prose is wrapped to the terminal. Commands never are, so that they can be pasted.
 
+mod brief;
 #[cfg(test)]
 mod tests;
 
@@ -163,14 +164,18 @@ impl Page {
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.
     pub(super) fn prose(&self, indent: usize, text: &str) -> String {
+        wrap(&self.line(text), self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
+    }
+
+    /// Text from a server on one line. The commands in it reach this cluster, and name this task.
+    fn line(&self, text: &str) -> String {
         let complete = |part: &str| match part.strip_prefix("dmctl ") {
             Some(words) => format!("{} {}", self.dmctl, words.replace(" TASK", &format!(" {}", self.task))),
             None => part.to_owned(),
         };
         let text = one_line(text);
         let (head, quoted) = text.split_at(text.find('`').unwrap_or(text.len()));
-        let text = head.to_owned() + &quoted.split('`').map(complete).collect::<Vec<_>>().join("`");
-        wrap(&text, self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
+        head.to_owned() + &quoted.split('`').map(complete).collect::<Vec<_>>().join("`")
     }
 
     pub(super) fn commands(&self, indent: usize, text: &str) -> Vec<String> {
@@ -214,10 +219,10 @@ fn servers(status: &CutoverStatus) -> Vec<String> {
     let at =
         |position: &str| if position.trim().is_empty() { String::new() } else { format!(" at {}", position.trim()) };
     let sources = status.sources.iter().map(|it| {
-        let first = format!("source {}: {}{}", it.source, it.address, at(&format!("{} {}", it.binlog, it.binlog_gtid)));
+        let first = format!("from {}{}", it.side, at(&format!("{} {}", it.binlog, it.binlog_gtid)));
         std::iter::once(&first).chain(&it.restrictions).map(one_line).collect::<Vec<_>>().join("\n")
     });
-    sources.chain([one_line(format!("target: {}{}", status.target, at(&status.target_position)))]).collect()
+    sources.chain([one_line(format!("to {}{}", status.target_side, at(&status.target_position)))]).collect()
 }
 
 /// The tables about which there is more to say than that they are equal.

@@ -35,7 +35,7 @@ fn group(layout: &Page, group: &StatementGroup) -> String {
     let calls = match count.kinds {
         _ if count.calls == 0 => String::new(),
         0 | 1 => human::count(count.calls),
-        n_kinds => format!("{}, of {} kinds of statement", human::count(count.calls), human::count(n_kinds)),
+        n_kinds => format!("{}, of {}", human::count(count.calls), human::plural(n_kinds, "digest")),
     };
     let first = group.statements.first().cloned().unwrap_or_default();
     let example = shortened(if first.example.is_empty() { &first.text } else { &first.example });

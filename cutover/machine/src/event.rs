@@ -91,9 +91,9 @@ pub enum EventRefusal {
     Reversed,
     #[error("a rollback has repaired only a part of the former source; repeat `dmctl rollback`, which completes that")]
     PartlyRepaired,
-    #[error("its checklist found no way back")]
+    #[error("its checklist found that reverse replication is impossible")]
     Irreversible,
-    #[error("its reverse task exists, and going back needs this record; stop that task first")]
+    #[error("its reverse task exists, and a rollback needs this record; stop that task first")]
     WayBackExists,
     #[error("its proxies depend on its outcome; stop them, and remove them with `dmctl offline-member --proxy` first")]
     ProxiesAttached,

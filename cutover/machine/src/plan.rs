@@ -43,7 +43,7 @@ pub enum Restriction {
         name: TableName,
         /// `user@host`. ALTER EVENT must repeat it, or the current user becomes the definer.
         definer: String,
-        /// The event moves to the target, so the way back enables it only if it is still enabled there.
+        /// The event moves to the target, so a rollback enables it only if it is still enabled there.
         is_migrated: bool,
     },
 }

@@ -46,7 +46,7 @@ pub struct Inverse {
     pub partial_databases: Vec<String>,
 }
 
-/// Why no block-allow list and routes describe the way back.
+/// Why no block-allow list and routes describe reverse replication.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotInvertible {
     #[error("the task merges several sources, databases or tables into {target}")]

@@ -178,7 +178,7 @@ impl<'a> Comparison<'a> {
         Some(found)
     }
 
-    /// On the way back the target has the original table: how that differs from its own translation.
+    /// In a rollback the target has the original table: how that differs from its own translation.
     fn of_round_trip(&self, table: &TargetTable, target: &ShownTable) -> Option<Vec<SchemaDifference>> {
         let (back, dialects) = self.sources.first()?;
         let forward = Translator::new(self.target.clone(), back.servers.source.clone(), CollationPolicy::Loose);

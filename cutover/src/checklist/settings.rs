@@ -76,7 +76,7 @@ pub(crate) async fn review(
             }
         }
     }
-    // A difference that was accepted for the cutover must not stand in the way of going back.
+    // A difference that was accepted for the cutover must not stand in the way of a rollback.
     let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
     let finding = |SettingDifference { variable, values, text: difference, assignment }| {
         if is_set_by_sessions(variable) {

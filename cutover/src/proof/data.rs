@@ -60,6 +60,7 @@ pub async fn check(
 ) -> Result<Data> {
     let mut proof = Box::pin(Proof::connect(migration)).await?;
     let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
+    migration.say("the stored results of validation");
     let compared = results::read(migration, inventory, &mut proof.validators).await?;
     if findings.is_empty() {
         // The validator has not listed these tables yet, or has discarded their results a moment ago.

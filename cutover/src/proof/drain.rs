@@ -55,6 +55,7 @@ impl Drain {
                 cluster.compare_idle(source).await?;
             }
         }
+        migration.say("the AUTO_INCREMENT counters of all tables");
         let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
         counters.read_sources().await?;
         catch_up(&mut proof, migration, cluster).await?;

@@ -109,7 +109,7 @@ impl Proof {
                 }
                 Some(ProofProblem::NotValidated { side, missing }) => {
                     let wait = format!("validation of {side} ({missing})");
-                    if self.validators.iter().any(|validator| validator.status.pending != ChangeCounts::default()) {
+                    if self.validators.iter().any(compares_changes) {
                         migration.say_held_up(wait, Blockers::SourceWriters);
                     } else {
                         migration.say(wait);
@@ -133,6 +133,11 @@ impl Proof {
         Ok(end
             .map(|end| TargetPosition { server_uuid: self.target.facts().server_uuid.clone(), position: end.position }))
     }
+}
+
+/// Whether the validator waits for changed rows, and not only for its scans, which no transaction holds up.
+fn compares_changes(validator: &Validator) -> bool {
+    validator.status.pending != ChangeCounts::default() || validator.missing_scans(false).is_none()
 }
 
 /// Adds the validator's own explanation to `missing`.

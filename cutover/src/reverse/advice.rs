@@ -31,7 +31,7 @@ pub async fn target_position(target: &mut Inspector) -> Result<(Option<Location>
         return Ok((None, target.tidb_timestamp().await?.map(|(timestamp, _)| timestamp)));
     }
     match target.binlog_end().await {
-        // Only the way back needs the position, and its item reports the missing privilege.
+        // Only a rollback needs the position, and its item reports the missing privilege.
         Err(error) if error.number() == Some(SPECIFIC_ACCESS_DENIED) => Ok((None, None)),
         end => Ok((end?, None)),
     }

@@ -80,7 +80,7 @@ pub async fn reimpose(session: &mut Inspector, restrictions: &[Restriction]) -> 
 }
 
 /// Lets DM's own user write to the former source, while the application stays blocked. The connections that
-/// proxies have `held` stay open: on the way back, a locked account cannot open a standby connection.
+/// proxies have `held` stay open: in a rollback, a locked account cannot open a standby connection.
 ///
 /// # Errors
 /// Only `super_read_only` stops the application; or the server refuses a change, or does not answer.

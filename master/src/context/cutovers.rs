@@ -16,7 +16,16 @@ const CLIENT_SILENCE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Cutovers(Mutex<HashMap<TaskName, Live>>);
 
+/// The names of a cutover's sides in messages.
+#[derive(Clone)]
+pub(crate) struct Sides {
+    /// In the order of the record's subtasks.
+    pub(crate) sources: Vec<String>,
+    pub(crate) target: String,
+}
+
 struct Live {
+    sides: Option<Sides>,
     id: Revision,
     waiting_for: watch::Sender<String>,
     attended_at: Instant,
@@ -27,6 +36,14 @@ impl Cutovers {
     /// What the current step of the cutover `id` waits for.
     pub(crate) fn waiting_for(&self, task: &TaskName, id: Revision) -> watch::Sender<String> {
         self.with(task, id, |live| live.waiting_for.clone())
+    }
+
+    /// Calls `name` only the first time: it parses the task's files, and the status is polled during the outage.
+    pub(crate) fn sides(&self, task: &TaskName, id: Revision, name: impl FnOnce() -> Sides) -> Sides {
+        self.with(task, id, |live| live.sides.clone()).unwrap_or_else(|| {
+            let sides = name();
+            self.with(task, id, |live| live.sides.insert(sides).clone())
+        })
     }
 
     /// Notes that the client which has started the cutover `id` is still there.
@@ -49,6 +66,7 @@ impl Cutovers {
 
     fn with<T>(&self, task: &TaskName, id: Revision, read: impl FnOnce(&mut Live) -> T) -> T {
         let new = || Live {
+            sides: None,
             id,
             waiting_for: watch::Sender::default(),
             attended_at: Instant::now(),

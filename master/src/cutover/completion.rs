@@ -34,7 +34,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspector>) -> Result<()> {
     let lifted = async {
         let mut target = if let Some(target) = target { target } else { session::target(run).await? };
-        run.migration.say("the target to accept writes");
+        run.migration.say(format!("{} to accept writes", run.migration.target_side()));
         Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
     // A rollback by comparison has no task whose checkpoint could be used again.
@@ -48,6 +48,7 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
     let (cutover, migration) = (&record.cutover, &run.migration);
     // Before the events and the reverse task write anything.
     if !cutover.files.contains_key(VALIDATION) && !cutover.compares() {
+        migration.say("the validation report");
         let request = pb::ValidationReportRequest { task_name: migration.task.to_string() };
         match Box::pin(api::validation::report::create(run.context, run.leading, request)).await {
             Ok(report) => {
@@ -102,7 +103,7 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
     run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
 }
 
-/// Ends after `watch_ms`, or when the way back begins. A new leader reads the binlog from the commit point again.
+/// Ends after `watch_ms`, or when a rollback begins. A new leader reads the binlog from the commit point again.
 pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
     let (cutover, migration) = (&record.cutover, &run.migration);
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();

@@ -113,6 +113,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
             task: None,
         }
     } else {
+        migration.say("the precheck of reverse replication");
         Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?
     };
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
@@ -120,6 +121,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         way_back = way_back.with_name_taken(migration);
     }
     let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
+    migration.say("the list of accounts and sessions that write");
     let survey = Box::pin(write_block::survey(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
     // The sessions of a silent proxy cannot be told from those that bypass it.

@@ -125,6 +125,7 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: 
         let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
         CatchUp::Replication(Box::new(drain))
     };
+    migration.say("the connections that the outage needs");
     let latch = run.context.latches.take(&migration.task)?;
     let files = run::files_of(run.context, &run.leading.cluster.local(), &migration.task)?;
     let texts = |it: &SubtaskFiles| (it.source_file.clone(), it.task_file.clone());

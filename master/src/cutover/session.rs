@@ -83,12 +83,19 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
         // Before the kill, too: a deposed leader must not end the session of its successor.
         run.confirm_leadership().await?;
         match holder {
-            None if is_held => return Ok(session),
+            None if is_held => {
+                run.migration.say(format!("an answer of {address}"));
+                return Ok(session);
+            }
             None => {}
             Some(holder) if began.elapsed() > KILL_LIMIT => {
                 return Err(DriverProblem::Unfenced { server: address, holder }.into());
             }
-            Some(holder) => drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?),
+            Some(holder) => {
+                run.migration
+                    .say(format!("the end of connection {holder} in {address}, which an earlier step has left"));
+                drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?);
+            }
         }
         sleep(KILL_POLL).await;
     }

@@ -19,9 +19,13 @@ use dm_proto::{
 };
 use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
+use tokio::sync::watch;
 
 use super::acceptances;
-use crate::{context::Context, leader_state::proxies};
+use crate::{
+    context::{Context, cutovers::Sides},
+    leader_state::proxies,
+};
 
 /// Changes whenever the status does, apart from its clocks.
 pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
@@ -45,6 +49,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
     let in_force =
         state.revocable_cutover(record.subject()).filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
     let replicating = in_force.map_or(record, |it| it.as_ref());
+    let sides = context.cutovers.sides(&cutover.task, cutover.id, || sides(context, record));
     let mut status = pb::CutoverStatus {
         task: record.subject().to_string(),
         id: cutover.id.0,
@@ -68,7 +73,9 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         master_runs_commands: cutover.options.traffic.runner == Runner::Master,
         checklist: (!cutover.checklist.items.is_empty()).then(|| checklist(&cutover.checklist, &accept)),
         findings: cutover.findings.iter().map(|it| finding(it, accept_failure)).collect(),
-        sources: sources(record),
+        sources: sources(record, &sides),
+        source_side: human::short_list(&sides.sources),
+        target_side: sides.target.clone(),
         target: record.target_address.clone(),
         proxies: proxies.unwrap_or_default(),
         holds: cutover.holds.map_or(0, |it| it.attempt),
@@ -213,17 +220,33 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
     steps
 }
 
-fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
+/// Only the addresses, if this master cannot read the task's files.
+fn sides(context: &Context, record: &CutoverRecord) -> Sides {
+    let Cutover { task, options, .. } = &record.cutover;
+    match super::run::migration(context, task, &record.subtasks, options.clone(), watch::Sender::default()) {
+        Ok(migration) => Sides {
+            sources: migration.sources.iter().map(|source| source.side().to_string()).collect(),
+            target: migration.target_side().at(&record.target_address).to_string(),
+        },
+        Err(_) => Sides {
+            sources: record.subtasks.iter().map(|files| files.address.clone()).collect(),
+            target: record.target_address.clone(),
+        },
+    }
+}
+
+fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
     let cutover = &record.cutover;
     let lasts = |it: &&Restriction| {
         cutover.has_entered(Step::Block) && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse))
     };
-    let sources = record.subtasks.iter().map(|files| {
+    let sources = record.subtasks.iter().zip(&sides.sources).map(|(files, side)| {
         let block = cutover.plan.blocks.iter().find(|block| block.source == files.source);
         let end = cutover.commit_point.as_ref().and_then(|point| point.sources.get(&files.source)).map(|(_, end)| end);
         pb::CutoverSource {
             source: files.source.to_string(),
             address: files.address.clone(),
+            side: side.clone(),
             block: block.map(|it| it.kind.as_str()).unwrap_or_default().to_owned(),
             restrictions: block
                 .iter()
@@ -239,41 +262,37 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
 }
 
 fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
-    let (from, to) =
-        if cutover.is_rollback() { ("the target", "the former source") } else { ("the source", "the target") };
-    let (target, pause) = (&status.target, human::millis(status.downtime_ms));
+    let (source, target, pause) = (&status.source_side, &status.target_side, human::millis(status.downtime_ms));
     let noun = if cutover.is_rollback() { "rollback" } else { "cutover" };
     let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
     let state = match (&cutover.undo, cutover.stage()) {
         (None, _) if status.superseded => {
-            "The application was moved to the target, and has moved back since.".to_owned()
+            format!("The application was moved to {target}, and has moved back since.")
         }
         (None, Stage::Blocking) if cutover.step == Some(Step::Hold) => {
-            format!("The proxies are trying to hold their sessions (attempt {}).", status.holds)
+            format!("The proxies are trying to pause new transactions (attempt {}).", status.holds)
         }
         (None, Stage::Blocking) => {
             "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned()
         }
         (None, Stage::Committed | Stage::Done) if has_lost_writes => {
-            format!(
-                "The application belongs on the target {target}, but the former source has changed since the cutover."
-            )
+            format!("The primary is now {target}, but {source} has changed since the cutover.")
         }
         (None, Stage::Committed) => {
-            format!("The {noun} is committed: the application belongs on {to} {target}.")
+            format!("The {noun} is committed: the primary is now {target}.")
         }
         (None, Stage::Done) => {
-            format!("The {noun} is complete: the application belongs on {to} {target}. Writes were paused for {pause}.")
+            format!("The {noun} is complete: the primary is now {target}. Writes were paused for {pause}.")
         }
         (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => {
-            format!("The application still writes to {from} {}.", source_addresses(status))
+            format!("The application still writes to {source}.")
         }
         (Some(cause), stage) => {
             let reason = match cause {
                 Cause::NotReady => format!("The checklist blocks the {noun}."),
                 Cause::Failed(step) => format!("The {noun} has failed in the step \"{}\".", step.title()),
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
-                    "No hold was complete within {}; the last one waited for {waiting_for}.",
+                    "The proxies could not pause all sessions within {}; the last attempt waited for {waiting_for}.",
                     human::millis(status.max_downtime_ms)
                 ),
                 Cause::TimedOut { step, waiting_for } => format!(
@@ -299,7 +318,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                     "It is being undone"
                 }
             };
-            format!("{reason} {side}, and the application belongs on {from} {}.", source_addresses(status))
+            format!("{reason} {side}, and the primary is {source}.")
         }
     };
     if !status.needs_decision {
@@ -310,11 +329,6 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
         "A decision is needed: the cutover has not advanced for more than ten minutes, and somebody may have changed the \
          servers by hand. The leader would {plan} it. Its last state: {state}"
     )
-}
-
-/// Source and target swap on the way back, so a sentence that directs the application names the server.
-fn source_addresses(status: &pb::CutoverStatus) -> String {
-    human::list(status.sources.iter().map(|source| &source.address))
 }
 
 fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
@@ -353,11 +367,14 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         (None, Stage::Committed | Stage::Done) if !status.superseded => {
             if !status.proxies.is_empty() {
                 advise(
-                    &format!("Whenever convenient, point the application to {}, and stop dm-proxy.", status.target),
+                    &format!(
+                        "Whenever convenient, connect the application to {} directly, and stop dm-proxy.",
+                        status.target_side
+                    ),
                     String::new(),
                 );
             } else if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
-                advise(&format!("Point the application to {}.", status.target), String::new());
+                advise(&format!("Connect the application to {}.", status.target_side), String::new());
             }
             if status.scripts.iter().any(|name| name == "object-grants")
                 && cutover.checklist.items.iter().any(|item| item.topic == Topic::Accounts && item.n_accepted.is_some())
@@ -366,7 +383,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             }
         }
         (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) if status.proxies.is_empty() => {
-            advise(&format!("Point the application to the source, {}.", source_addresses(status)), String::new());
+            advise(&format!("Connect the application to {}.", status.source_side), String::new());
         }
         (Some(Cause::TimedOut { step: Step::Hold, .. }), Stage::Undone) => {
             advise(

@@ -90,7 +90,7 @@ pub enum Rejection {
 
     #[error("a cutover of task {task} has not ended yet")]
     CutoverRunning { task: TaskName },
-    #[error("task {task} was cut over, and the application belongs on its target")]
+    #[error("task {task} was cut over, and its target is now the primary")]
     CutOver { task: TaskName },
     #[error("the cutover of task {task} cannot do that: {refusal}")]
     CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::EventRefusal },
@@ -207,7 +207,7 @@ impl Coded for Rejection {
             }
             Self::CutOver { .. } => (
                 61600,
-                "Run `dmctl cutover status TASK`, which shows the way back. To use the name for another migration, run `dmctl cutover forget TASK`.",
+                "Run `dmctl cutover status TASK`, which shows how to roll back. To use the name for another migration, run `dmctl cutover forget TASK`.",
             ),
             Self::CutoverRefuses { .. } => {
                 (61601, "Run `dmctl cutover status TASK`, which shows the commands that apply now.")

@@ -46,12 +46,12 @@ pub(crate) fn coverage(report: &Report) -> String {
         return "No statement of the application was checked.".to_owned();
     }
     format!(
-        "Checked {}% of {} from {}; compared the answers of {} of {} of statement.",
+        "Checked {}% of {} from {}; compared the answers of {} of {}.",
         report.checked_percent(),
         plural(report.total.n_calls, "call"),
         report.origins.join(" and "),
         report.compared.n_kinds,
-        plural(report.total.n_kinds, "kind"),
+        plural(report.total.n_kinds, "digest"),
     )
 }
 

@@ -23,7 +23,10 @@ async fn begin(env: &Environment, server: &Server) -> Result<Process> {
 async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process> {
     let line = format!("--master-addr={} {verb} lib --max-downtime 80s", env.cluster.master_addrs().join(","));
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-    let dmctl = Process::start(env.folder.path(), &format!("dmctl-{}", rand::random::<u32>()), "dmctl", &args, &[])?;
+    // The tests themselves may run under `nohup`.
+    let (name, wrapper) =
+        (format!("dmctl-{}", rand::random::<u32>()), ["env", "--default-signal=HUP"].map(str::to_owned));
+    let dmctl = Process::start_under(env.folder.path(), &name, &wrapper, "dmctl", &args, &[])?;
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
     wait::until("the wait for the reader", SOON, || async {
         ensure!(server.number(waiting).await? > 0, "{}", dmctl.log_tail(99));
@@ -84,6 +87,7 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
             summary.contains("limit of 5 s") && summary.contains("metadata lock") && summary.contains("log_book"),
             "{report}"
         );
+        ensure!(summary.contains("open transactions in") && summary.contains("of root from"), "{report}");
         Ok(())
     };
     let undone = async {

@@ -9,18 +9,24 @@ use nix::sys::signal::Signal;
 
 use crate::fixture::{LIMIT, Shop};
 
-const LINE: &str = "SRC/shop DST";
+pub(crate) const LINE: &str = "SRC/shop DST";
 
-/// Starts `dmctl cutover`, and returns when it is at `step`. `obstruct` runs just before the write block.
-async fn stalls_at(shop: &Shop, step: &str, obstruct: impl AsyncFnOnce() -> Result<()>) -> Result<Process> {
+/// Starts `dmctl cutover` through `wrapper`, and returns when it waits in `step`. `obstruct` runs just before the write block.
+async fn stalls_at(
+    shop: &Shop,
+    wrapper: &[&str],
+    step: &str,
+    obstruct: impl AsyncFnOnce() -> Result<()>,
+) -> Result<Process> {
     let held = shop.folder().join("held");
     let line =
         format!("--master-addr=:{} cutover shop --block=server --max-downtime=2m --command-timeout=1m", shop.port);
     let commands = ["--pause-command=touch held; while [ -e held ]; do sleep 0.05; done", "--resume-command=true"];
     let arguments: Vec<String> = line.split(' ').chain(commands).map(str::to_owned).collect();
     let env = [("XDG_STATE_HOME".to_owned(), shop.folder().display().to_string())];
-    let dmctl =
-        Process::start(shop.folder(), &format!("cutover-{}", rand::random::<u32>()), "dmctl", &arguments, &env)?;
+    let wrapper: Vec<String> = wrapper.iter().map(|word| (*word).to_owned()).collect();
+    let name = format!("cutover-{}", rand::random::<u32>());
+    let dmctl = Process::start_under(shop.folder(), &name, &wrapper, "dmctl", &arguments, &env)?;
     let until = async |holds: &dyn Fn(&str) -> bool| {
         let look = || async {
             let output = dmctl.log_tail(usize::MAX);
@@ -38,16 +44,16 @@ async fn stalls_at(shop: &Shop, step: &str, obstruct: impl AsyncFnOnce() -> Resu
 }
 
 /// The last change waits for a lock of the returned connection to the target.
-async fn stalls_in_the_outage(shop: &Shop) -> Result<(Process, Conn)> {
+pub(crate) async fn stalls_in_the_outage(shop: &Shop, wrapper: &[&str]) -> Result<(Process, Conn)> {
     let mut locker = shop.target.root().await?;
     let lock = async || {
         locker.query_drop("BEGIN; SELECT * FROM shop.users FOR UPDATE").await?;
         shop.source.execute(&["UPDATE shop.users SET name = CONCAT(name, '!') WHERE id = 1"]).await
     };
-    Ok((stalls_at(shop, "Apply and validate", lock).await?, locker))
+    Ok((stalls_at(shop, wrapper, "Apply and validate", lock).await?, locker))
 }
 
-async fn is_blocked(shop: &Shop) -> Result<bool> {
+pub(crate) async fn is_blocked(shop: &Shop) -> Result<bool> {
     Ok(shop.source.number("SELECT @@read_only").await? == 1)
 }
 
@@ -61,7 +67,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let run = shop.migrate(LINE)?.prints("In sync").await?;
 
     // Ctrl-C aborts the cutover before the master stops.
-    let (mut cutover, locker) = stalls_in_the_outage(&shop).await?;
+    let (mut cutover, locker) = stalls_in_the_outage(&shop, &[]).await?;
     run.0.signal(Signal::SIGINT)?;
     ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
     locker.disconnect().await?;
@@ -69,7 +75,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let run = shop.migrate(LINE)?.prints("In sync").await?;
 
     // A kill before the commit point.
-    let (mut cutover, locker) = stalls_in_the_outage(&shop).await?;
+    let (mut cutover, locker) = stalls_in_the_outage(&shop, &[]).await?;
     run.stop(Signal::SIGKILL).await?;
     ensure!(is_blocked(&shop).await?);
     locker.disconnect().await?;
@@ -80,7 +86,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     // After it: dropping the former source's trigger waits for a reader.
     let mut reader = shop.source.root().await?;
     let read = async || Ok(reader.query_drop("BEGIN; SELECT * FROM shop.users").await?);
-    let mut cutover = stalls_at(&shop, "Start the reverse task", read).await?;
+    let mut cutover = stalls_at(&shop, &[], "Start the reverse task", read).await?;
     run.stop(Signal::SIGKILL).await?;
     reader.query_drop("ROLLBACK").await?;
     let run = shop.migrate(LINE)?.prints("The cutover is complete").await?.prints("rollback shop").await?;

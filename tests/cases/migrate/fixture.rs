@@ -73,11 +73,17 @@ impl Shop {
     }
 
     pub(crate) fn migrate_with(&self, line: &str, env: &[(&str, &str)]) -> Result<Run> {
-        let args: Vec<String> = self.arguments(line).split(' ').map(str::to_owned).collect();
+        self.dmctl_under(&[], &self.arguments(line), env).map(Run)
+    }
+
+    /// Starts dmctl with the words of `line` through the command `wrapper`.
+    pub(crate) fn dmctl_under(&self, wrapper: &[&str], line: &str, env: &[(&str, &str)]) -> Result<Process> {
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let wrapper: Vec<String> = wrapper.iter().map(|word| (*word).to_owned()).collect();
         let home = self.folder().display().to_string();
         let env = [&[("XDG_STATE_HOME", home.as_str()), ("DM_MASTER_ADDR", "")][..], env].concat();
         let env: Vec<_> = env.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Process::start(self.folder(), &format!("dmctl-{}", rand::random::<u32>()), "dmctl", &args, &env).map(Run)
+        Process::start_under(self.folder(), &format!("dmctl-{}", rand::random::<u32>()), &wrapper, "dmctl", &args, &env)
     }
 
     /// Returns the output, which must contain `expected`.

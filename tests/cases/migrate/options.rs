@@ -143,6 +143,8 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
         .dmctl()
         .run(&["cutover", "shop", "--block=external", "--no-reverse", "--quiet-time=200ms", "--output=table"])
         .await?;
-    ensure!(cutover.code == Some(0) && cutover.stdout.contains("REPLICATION CLIENT"), "{}", cutover.stdout);
+    ensure!(cutover.code == Some(0), "{}", cutover.stdout);
+    let report = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
+    ensure!(report.stdout.contains("REPLICATION CLIENT"), "{}", report.stdout);
     Ok(())
 }

@@ -67,3 +67,21 @@ async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
     }
     application.finish(&[&shop.target]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_and_a_rollback_print_twenty_lines_at_most() -> Result<()> {
+    let shop = Shop::start().await?;
+    let (a, b) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"))?;
+    let mut sessions = [connect(&a).await?, connect(&b).await?];
+    for (verb, primary) in [("cutover", &shop.target), ("rollback", &shop.source)] {
+        let words = [verb, "shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"];
+        let output = shop.cluster.dmctl().run(&words).await?;
+        let text = format!("{}{}", output.stderr, output.stdout);
+        // A loaded machine has long waits, each of which adds a line.
+        let n_lines = text.lines().filter(|line| !line.contains(": waiting for ")).count();
+        let verdict = format!("the primary is now 127.0.0.1:{}/shop", primary.port());
+        ensure!(output.code == Some(0) && n_lines <= 20 && text.contains(&verdict), "{text}");
+        ensure!(is_on(&mut sessions[0], primary).await?);
+    }
+    Ok(())
+}

@@ -5,17 +5,13 @@
 
 use std::{
     convert::Infallible,
-    io,
     time::{Duration, Instant},
 };
 
 use anyhow::Result;
 use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, FollowCutoverRequest, OperateCutoverRequest};
 use dm_traffic::Commands;
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::watch,
-};
+use tokio::sync::watch;
 
 use super::{
     Role,
@@ -23,25 +19,7 @@ use super::{
     progress::{Progress, say},
     traffic::Traffic,
 };
-
-/// SIGINT, SIGTERM, and the SIGHUP of a lost terminal.
-pub(super) struct Interrupts([Signal; 3]);
-
-impl Interrupts {
-    pub(super) fn listen() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?]))
-    }
-
-    /// A shell and its terminal each send a SIGHUP, so only the first signal may be one.
-    async fn next(&mut self, is_first: bool) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv(), if is_first => {}
-        }
-    }
-}
+use crate::signals::Interrupts;
 
 /// Returns the last status: the cutover is done or undone, needs a decision, or waits for a command that dmctl cannot run.
 /// A script may switch the application only after dmctl has exited, so the attendant also stops waiting for the steps that
@@ -83,7 +61,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
     let (mut progress, mut status) = (Progress::default(), tx.borrow().clone());
     let (id, mut outage_began) = (status.id, None);
     loop {
-        progress.update(&status).iter().for_each(|line| say(line));
+        progress.show(&status);
         if status.needs_decision || matches!(status.stage(), CutoverStage::Done | CutoverStage::Undone) {
             return Ok(());
         }
@@ -108,14 +86,14 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
     }
 }
 
-/// The attendant's first Ctrl-C aborts the cutover, and its second one leaves.
+/// The attendant aborts the cutover at the first signal, and leaves at a Ctrl-C after it.
 async fn until_left(link: Link<'_>, status: &watch::Receiver<CutoverStatus>, role: Role, mut interrupts: Interrupts) {
-    interrupts.next(true).await;
+    interrupts.any().await;
     if role == Role::Attendant {
         let (id, stage) = (status.borrow().id, status.borrow().stage());
         tokio::select! {
             biased;
-            () = interrupts.next(false) => {}
+            () = interrupts.ctrl_c() => {}
             _ = abort(link, id, stage) => {}
         }
     }

@@ -1,7 +1,12 @@
-//! Turns successive statuses of a cutover into lines for standard error, each of which is printed once.
+//! Shows a running cutover on standard error. A terminal has one line with the current step, which is redrawn. Only the
+//! sides, the commit point, an undo and each long wait get a line that stays, so a cutover fits on one screen.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{self, IsTerminal},
+    time::{Duration, Instant},
+};
 
+use console::{Term, truncate_str};
 use dm_proto::{
     cutover::StepState,
     pb::{CutoverStage, CutoverStatus},
@@ -9,49 +14,138 @@ use dm_proto::{
 
 use crate::out;
 
-/// A shorter wait is not worth a line, and the text of a longer one may change with every status.
-const WAIT_INTERVAL: Duration = Duration::from_secs(2);
+/// A shorter wait is not worth a line that stays.
+const LONG_WAIT: Duration = Duration::from_secs(2);
+/// Moves to the beginning of the terminal's line, and erases it.
+const ERASE_LINE: &str = "\r\x1b[K";
 
+/// Dropping it erases the line with the current step.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The names and starts of the steps that were shown.
-    steps: Vec<(String, i64)>,
     stage: Option<CutoverStage>,
-    waiting_for: String,
-    last_line_at: Option<Instant>,
+    /// The [`subject`] of the current wait, and when it was first seen.
+    wait: Option<(String, Instant)>,
+    /// The subjects of the waits that have got their line.
+    reported: Vec<String>,
 }
 
 impl Progress {
-    pub(super) fn update(&mut self, status: &CutoverStatus) -> Vec<String> {
-        let (mut lines, is_first) = (Vec::new(), self.stage.is_none());
-        for step in status.steps.iter().filter(|step| step.has_begun()) {
-            let key = (step.name.clone(), step.began_at);
-            if !self.steps.contains(&key) {
-                self.steps.push(key);
-                lines.extend((!is_first || step.state() == Some(StepState::Running)).then(|| step.title.clone()));
+    pub(super) fn show(&mut self, status: &CutoverStatus) {
+        self.update(status, Instant::now()).iter().for_each(|line| say(line));
+        redraw(&activity(status));
+    }
+
+    /// The new lines that stay.
+    fn update(&mut self, status: &CutoverStatus, now: Instant) -> Vec<String> {
+        let mut lines = Vec::new();
+        let previous = self.stage.replace(status.stage());
+        match status.stage() {
+            CutoverStage::Preparing if previous.is_none() => {
+                let verb = if status.rehearsal { "Rehearsing the move of" } else { "Moving" };
+                lines.push(format!("{verb} the application from {} to {}.", status.source_side, status.target_side));
             }
+            CutoverStage::Committed | CutoverStage::Undoing if previous != self.stage => {
+                lines.push(status.summary.clone());
+            }
+            CutoverStage::Preparing
+            | CutoverStage::Blocking
+            | CutoverStage::Committed
+            | CutoverStage::Done
+            | CutoverStage::Undoing
+            | CutoverStage::Undone => {}
         }
-        let is_new_stage = self.stage.replace(status.stage()) != Some(status.stage());
-        if is_new_stage && matches!(status.stage(), CutoverStage::Committed | CutoverStage::Undoing) {
-            lines.insert(0, status.summary.clone());
+        let text = activity(status);
+        let subject = subject(&text);
+        let since = self.wait.take().filter(|(waited, _)| *waited == subject).map_or(now, |(_, since)| since);
+        if !status.waiting_for.is_empty() && now.duration_since(since) >= LONG_WAIT && !self.reported.contains(&subject)
+        {
+            self.reported.push(subject.clone());
+            lines.push(text);
         }
-        let is_quiet = lines.is_empty() && self.last_line_at.is_none_or(|at| at.elapsed() >= WAIT_INTERVAL);
-        if is_quiet && !status.waiting_for.is_empty() && status.waiting_for != self.waiting_for {
-            self.waiting_for.clone_from(&status.waiting_for);
-            lines.push(format!("  waiting for {}", status.waiting_for));
-        }
-        if !lines.is_empty() {
-            self.last_line_at = Some(Instant::now());
-        }
+        self.wait = Some((subject, since));
         lines
     }
 }
 
-/// Prints one line of progress.
+impl Drop for Progress {
+    fn drop(&mut self) {
+        redraw("");
+    }
+}
+
+/// The running step, and what it waits for.
+pub(crate) fn activity(status: &CutoverStatus) -> String {
+    let step = status.steps.iter().find(|step| step.state() == Some(StepState::Running));
+    match (step, status.waiting_for.as_str()) {
+        (None, "") => String::new(),
+        (None, wait) => format!("Waiting for {wait}"),
+        (Some(step), "") => step.title.clone(),
+        (Some(step), wait) => format!("{}: waiting for {wait}", step.title),
+    }
+}
+
+/// The text of a wait without its parentheses, whose positions and counts change with every status.
+fn subject(text: &str) -> String {
+    let mut depth = 0_usize;
+    let is_outside = |character: &char| {
+        match character {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth == 0
+    };
+    text.chars().filter(is_outside).collect()
+}
+
+/// Replaces the terminal's last line. A pipe or file gets nothing.
+fn redraw(text: &str) {
+    if io::stderr().is_terminal() {
+        let width = usize::from(Term::stderr().size().1).saturating_sub(1);
+        out::complain(&format!("{ERASE_LINE}{}", truncate_str(&printable(text), width, "...")));
+    }
+}
+
+/// Prints one line that stays.
 pub(super) fn say(line: &str) {
+    redraw("");
     out::complain(&format!("{}\n", printable(line)));
 }
 
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb::CutoverStep;
+
+    use super::*;
+
+    #[test]
+    fn only_a_long_wait_gets_a_line_and_only_one() {
+        let step = CutoverStep { title: "Check".into(), state: "running".into(), ..Default::default() };
+        let (source_side, target_side) = ("db1:3306/shop".to_owned(), "db2:3306/shop".to_owned());
+        let status = CutoverStatus { steps: vec![step], source_side, target_side, ..Default::default() };
+        let (mut progress, began, mut lines) = (Progress::default(), Instant::now(), Vec::new());
+        for (second, wait) in [
+            (0, "the list of tables"),
+            (1, "validation (up to (bin.1, 4))"),
+            (3, "validation (up to (bin.1, 5))"),
+            (9, "validation (up to (bin.1, 6))"),
+            (10, "validation (up to (bin.1, 6)); connection 7"),
+            (12, "validation (up to (bin.1, 7)); connection 7"),
+        ] {
+            let status = CutoverStatus { waiting_for: wait.into(), ..status.clone() };
+            lines.extend(progress.update(&status, began + Duration::from_secs(second)));
+        }
+        assert_eq!(
+            lines,
+            [
+                "Moving the application from db1:3306/shop to db2:3306/shop.",
+                "Check: waiting for validation (up to (bin.1, 5))",
+                "Check: waiting for validation (up to (bin.1, 7)); connection 7",
+            ]
+        );
+    }
 }

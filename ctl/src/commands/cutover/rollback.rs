@@ -9,13 +9,11 @@ use dm_cutover_machine::rollback::Method;
 use dm_proto::pb::{CutoverStatus, RollbackRequest};
 
 use super::{
-    Invocation, Role,
-    follow::{self, Interrupts},
-    has_succeeded, is_undone,
+    Invocation, Role, follow, has_succeeded, is_undone,
     link::Refused,
     progress::{printable, say},
 };
-use crate::{args::cutover::RollbackArgs, commands::CommandOutput, out};
+use crate::{args::cutover::RollbackArgs, commands::CommandOutput, out, signals::Interrupts};
 
 impl Invocation<'_> {
     pub(super) async fn roll_back(mut self, args: &RollbackArgs) -> Result<CommandOutput> {

@@ -11,13 +11,14 @@ use dm_proto::{
 };
 
 use super::screen::printable;
+use crate::commands::cutover::activity;
 
 const CUT_OVER: Code = Code::new(
     61593,
     Class::Dmctl,
     Scope::Internal,
     Level::High,
-    "Run the command without --take-over and --start-over to see the migration and its way back.",
+    "Run the command without --take-over and --start-over to see the migration and how to roll it back.",
 );
 
 /// The newest of `cutovers` that moves the application of `migration`, in either direction. A cutover of the same name
@@ -116,7 +117,7 @@ pub(super) fn status_text(cutover: &CutoverStatus, dmctl: &str) -> String {
     printable(&match (cutover.outstanding_commands.first(), step) {
         _ if cutover.needs_decision => format!("needs a decision: {status}"),
         (Some(command), _) => format!("waits for the {command} command: {status}"),
-        (None, Some(step)) => step.title.clone(),
+        (None, Some(_)) => activity(cutover),
         (None, None) => cutover.summary.clone(),
     })
 }

@@ -1,5 +1,5 @@
 //! Shows the task, its cutover and its reverse task. The local cluster must outlive all three: only its master can
-//! finish or undo a cutover, and it serves the console and the way back.
+//! finish or undo a cutover, and it serves the console and a rollback.
 
 use std::time::{Duration, Instant};
 

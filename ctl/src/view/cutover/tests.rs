@@ -72,7 +72,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
     };
     let status = CutoverStatus {
         stage: CutoverStage::Committed.into(),
-        summary: "The application belongs on the target.".into(),
+        summary: "The primary is now db2:3306/shop.".into(),
         steps: vec![
             step("Prepare", "done", 12_300, false),
             step("Block", "done", 41, true),
@@ -84,14 +84,13 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         max_downtime_ms: 30_000,
         outstanding_commands: vec!["switch".into()],
         sources: vec![CutoverSource {
-            source: "s1".into(),
-            address: "db1:3306".into(),
+            side: "db1:3306/shop".into(),
             restrictions: vec!["app@% is locked".into()],
             binlog: "bin.000002:4".into(),
             ..Default::default()
         }],
-        target: "db2:3306".into(),
-        next_steps: vec![CutoverAdvice { msg: "To go back:".into(), command: "dmctl rollback shop".into() }],
+        next_steps: vec![CutoverAdvice { msg: "To roll back:".into(), command: "dmctl rollback shop".into() }],
+        target_side: "db2:3306/shop".into(),
         ..Default::default()
     };
     let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
@@ -106,19 +105,19 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         Writes have been paused for 2.3 s (limit: 30 s).
 
         Servers
-          - source s1: db1:3306 at bin.000002:4
+          - from db1:3306/shop at bin.000002:4
             app@% is locked
-          - target: db2:3306
+          - to db2:3306/shop
 
         Outstanding commands
           - switch
               ./traffic switch
 
         Next steps
-          - To go back:
+          - To roll back:
               dmctl --master-addr dm1:8261 rollback shop
 
-        The application belongs on the target."#]],
+        The primary is now db2:3306/shop."#]],
     );
 }
 
@@ -134,4 +133,47 @@ fn one_command_accepts_the_listed_findings_of_an_item() {
         |page| page.item(&item).lines().skip(4).map(str::trim).collect::<Vec<_>>().join(" "),
         &expect!["To accept these 2 findings: dmctl --master-addr dm1:8261 cutover --dry-run shop --accept 7-a,7-b"],
     );
+}
+
+#[test]
+fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
+    let warning = |code| CutoverFinding { severity: "warning".into(), code, msg: "odd".into(), ..Default::default() };
+    let items = vec![CutoverItem { findings: (2..9).map(warning).collect(), ..item("Data", "warning", "") }];
+    let source = CutoverSource { restrictions: vec!["account app@% locked".into()], ..Default::default() };
+    let advice = |msg: &str, command: &str| CutoverAdvice { msg: msg.into(), command: command.into() };
+    let status = CutoverStatus {
+        stage: CutoverStage::Done.into(),
+        summary: "The primary is now db2:3306/shop.".into(),
+        checklist: Some(CutoverChecklist { items, verdict: "Ready.".into(), ..Default::default() }),
+        findings: vec![warning(1)],
+        sources: vec![source; 30],
+        source_side: "db1:3306/shop".into(),
+        next_steps: vec![advice("Connect the application to it.", ""), advice("To roll back:", "dmctl rollback shop")],
+        ..Default::default()
+    };
+    let paths = ["./shop-objects.sql".to_owned(), "./shop-validation.html".to_owned()];
+    check(
+        |page| page.brief(&status, &paths).unwrap(),
+        &expect![[r#"
+        Checklist: Ready.
+        Warning: odd (1)
+        Warning: odd (2)
+        Warning: odd (3)
+        Warning: odd (4)
+        Writes to db1:3306/shop stay blocked: account app@% locked
+        Files: ./shop-objects.sql ./shop-validation.html
+        Connect the application to it.
+        To roll back: dmctl --master-addr dm1:8261 rollback shop
+        The full report, with 4 more warnings: dmctl --master-addr dm1:8261 cutover status shop
+
+        The primary is now db2:3306/shop."#]],
+    );
+    let stray_write = CutoverFinding { severity: "blocks".into(), ..warning(1) };
+    for unfinished in [
+        CutoverStatus { findings: vec![stray_write], ..status.clone() },
+        CutoverStatus { outstanding_commands: vec!["resume".into()], ..status.clone() },
+        CutoverStatus { stage: CutoverStage::Undone.into(), ..status.clone() },
+    ] {
+        assert_eq!(Page::new("dmctl".into(), "shop").brief(&unfinished, &paths), None);
+    }
 }

@@ -9,12 +9,11 @@ use crate::cutover::completion::WAY_BACK;
 
 /// The summary if the target is dead. The usual one would direct the application to it.
 pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Option<String> {
-    let former_side = record.subtasks.first().filter(|_| record.cutover.is_rollback());
-    let target = former_side.map_or(&record.target_address, |files| &files.address);
+    let target = if record.cutover.is_rollback() { &status.source_side } else { &status.target_side };
     let task = shell_word(record.subject().as_str());
     status.target_unreachable.then(|| {
         format!(
-            "The application was moved to the target {target}, which does not answer. If it is lost, `dmctl rollback {task}` \
+            "The application was moved to {target}, which does not answer. If it is lost, `dmctl rollback {task}` \
              says which writes are lost with it, and opens the former source."
         )
     })
@@ -39,7 +38,7 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
             advise("Remove the cause, and repeat the rollback:", roll_back);
         }
     } else if status.can_roll_back {
-        advise("To move the application back, also if the target dies:", roll_back);
+        advise("To roll back, also if the target dies:", roll_back);
         if !status.reverse_task.is_empty() {
             advise("To retire the former source:", format!("dmctl stop-task {}", shell_word(&status.reverse_task)));
         } else if can_add_reverse {

@@ -39,7 +39,7 @@ pub struct Setup {
     pub dumps: bool,
     pub replicates: bool,
     pub merges_shards: bool,
-    /// A cutover has started this task as the way back.
+    /// A cutover has started this task for reverse replication.
     pub is_reverse: bool,
     /// `host:port`.
     pub target: String,

@@ -40,7 +40,7 @@ impl Cutover<'_> {
         }
     }
 
-    /// Whether the application belongs on the target.
+    /// Whether the target is the primary.
     pub(crate) fn is_in_force(self) -> bool {
         matches!(self.0.stage(), CutoverStage::Committed | CutoverStage::Done) && !self.0.superseded
     }

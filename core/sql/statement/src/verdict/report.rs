@@ -28,7 +28,7 @@ pub struct Count {
     pub n_calls: u64,
 }
 
-/// The kinds of statements that have one cause in common.
+/// The digests that have one cause in common.
 #[derive(Debug, Clone)]
 pub struct Finding {
     pub cause: Cause,
@@ -59,7 +59,7 @@ pub enum Effect {
     Schema,
 }
 
-/// One kind of statement.
+/// One digest: a statement without its values.
 #[derive(Debug, Clone, Default)]
 pub struct Statement {
     pub database: String,

@@ -62,7 +62,7 @@ impl Unchecked {
                 "Check again when `dmctl list-member --proxy` shows it as forwarding.",
             ),
             Self::TooManyKinds => (
-                "The workload has more kinds of statements than were recorded",
+                "The workload has more digests than were recorded",
                 "Pass logs of shorter periods with --log, one at a time.",
             ),
             Self::NoValues => ("The statements were recorded without values, so no answers were compared", USE_LOG),

@@ -57,7 +57,7 @@ pub static CUTOVER: Verb = Verb {
     effect: "Evaluates the checklist again, blocks writes to the source, applies and validates the last changes, and \
         opens the target. If that exceeds the downtime limit, it undoes itself. It continues if you close this page.",
     risk: "The source stays blocked, and the task is stopped. Without dm-proxy, or a switch command in the masters' \
-        configuration, you must point the application to the target yourself.",
+        configuration, you must connect the application to the target yourself.",
     done: "Cutover started.",
     tab: "cutover",
     request: |it| start(it, options(it)),
@@ -111,7 +111,7 @@ pub static ROLLBACK: Verb = Verb {
     effect: "Blocks writes to the target, brings its last changes to the former source, and opens that server. If that \
         exceeds the downtime limit, it undoes itself. It never discards a write.",
     risk: "The target stays blocked. Without dm-proxy, or a switch command in the masters' configuration, you must \
-        point the application to the former source yourself.",
+        connect the application to the former source yourself.",
     done: "Rollback started.",
     tab: "cutover",
     request: |it| Request::Rollback(rollback(it)),

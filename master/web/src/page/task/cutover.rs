@@ -57,11 +57,11 @@ pub(super) fn render(frame: &Frame, task: &str, past: &Past, details: &Details) 
 /// The whole page of a task that its cutover has stopped.
 pub(super) fn render_stopped(frame: &Frame, status: &pb::CutoverStatus, details: &Details) -> String {
     let cutover = Cutover(status);
-    let ((tone, state), sources) = (cutover.look(), status.sources.iter().map(|it| it.address.as_str()));
+    let ((tone, state), sources) = (cutover.look(), status.sources.iter().map(|it| it.side.as_str()));
     let body = html! {
         (layout::heading(
             html! { bdi data-task=(status.task) { (status.task) } " " (ui::badge(tone, state)) },
-            html! { (first_of(1, sources)) " → " (status.target) " · The task is stopped." },
+            html! { (first_of(1, sources)) " → " (status.target_side) " · The task is stopped." },
             "",
         ))
         (record(frame, cutover, details))

@@ -66,7 +66,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         setup.replicates.then_some(("Catch up", catch_up)),
         (!setup.dumps).then_some(("Validate", validate)),
         setup.replicates.then_some(("Cutover", cutover)),
-        (setup.replicates && !setup.merges_shards).then_some(("Way back", way_back)),
+        (setup.replicates && !setup.merges_shards).then_some(("Rollback", way_back)),
     ];
     ui::steps(&stages.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect::<Vec<_>>())
 }

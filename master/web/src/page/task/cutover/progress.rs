@@ -111,9 +111,9 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
     let (from, to) = if status.is_rollback() { ("Target", "Source") } else { ("Source", "Target") };
     let (side, address) = match status.stage() {
-        _ if cutover.is_in_force() => (to, status.target.clone()),
+        _ if cutover.is_in_force() => (to, status.target_side.clone()),
         CutoverStage::Blocking => ("Neither side", "until the outcome is decided".to_owned()),
-        _ => (from, first_of(1, status.sources.iter().map(|it| &it.address))),
+        _ => (from, first_of(1, status.sources.iter().map(|it| &it.side))),
     };
     let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
     let clock = html! {

@@ -78,13 +78,13 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
                 @for source in &status.sources {
                     dt { "Source" }
                     dd {
-                        (source.source) " at " (source.address)
+                        (source.side)
                         @if !source.binlog.is_empty() { small.mono { (source.binlog) " " (source.binlog_gtid) } }
                         @if !source.restrictions.is_empty() { small { "Write block: " (source.restrictions.join("; ")) } }
                     }
                 }
                 dt { "Target" }
-                dd { (status.target) @if !status.target_position.is_empty() { small.mono { (status.target_position) } } }
+                dd { (status.target_side) @if !status.target_position.is_empty() { small.mono { (status.target_position) } } }
             }
             div.buttons {
                 @if is_committed && may_download(frame) {
