@@ -10,7 +10,7 @@
 
 use super::{
     Duty, Need, Platform, Scope,
-    line::{Grant, Level, Line},
+    line::{GRANT_OPTION, Grant, Level, Line},
 };
 use crate::{
     Product, TableName,
@@ -104,6 +104,11 @@ impl Grants {
         self.has_on_database("EXECUTE", database)
     }
 
+    /// Whether the account can create accounts and grant them privileges, which DM never asks for its own account.
+    pub fn can_administer_accounts(&self) -> bool {
+        ["CREATE USER", "SHOW VIEW", GRANT_OPTION].into_iter().all(|privilege| self.has_globally(privilege))
+    }
+
     /// `has_on_migrated` decides about the privileges for which the table of duties names no fixed objects.
     fn allow_where_migrated(&self, duty: Duty, has_on_migrated: impl Fn(&str) -> bool) -> bool {
         let is_met = |need: &Need| {
@@ -125,7 +130,8 @@ impl Grants {
         self.granted().any(|grant| grant.level == Level::Global && grant.includes(privilege))
     }
 
-    pub(super) fn has_on_database(&self, privilege: &str, database: &str) -> bool {
+    /// Whether a global or database-level grant gives `privilege` on all of `database`.
+    pub fn has_on_database(&self, privilege: &str, database: &str) -> bool {
         let level = Level::Database(database.to_owned());
         let is_revoked =
             self.held.iter().any(|line| line.is_revoked && line.level == level && line.includes(privilege));

@@ -11,7 +11,7 @@ use crate::{TableName, name::quote_identifier};
 /// The name that stands for every privilege of a level.
 pub const ALL: &str = "ALL PRIVILEGES";
 /// GRANT accepts it among the privileges, and SHOW GRANTS prints it as a clause. [`ALL`] does not include it.
-pub(super) const GRANT_OPTION: &str = "GRANT OPTION";
+pub const GRANT_OPTION: &str = "GRANT OPTION";
 const QUOTES: [char; 3] = ['`', '\'', '"'];
 const PUNCTUATION: [char; 5] = [',', '(', ')', '.', '@'];
 
@@ -106,7 +106,7 @@ impl Line {
 
 impl Grant {
     /// Whether it names `privilege` or [`ALL`], and not only for some columns.
-    pub(super) fn includes(&self, privilege: &str) -> bool {
+    pub fn includes(&self, privilege: &str) -> bool {
         let names = |name: &str| self.privileges.iter().any(|held| held.column.is_none() && held.name == name);
         names(privilege) || if privilege == GRANT_OPTION { self.has_grant_option } else { names(ALL) }
     }
