@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod concealed;
 pub(crate) mod cutover;
 pub(crate) mod migrate;
+pub(crate) mod prepare;
 pub(crate) mod statements;
 pub(crate) mod throttle;
 pub(crate) mod validation;
@@ -190,6 +191,8 @@ pub(crate) enum CtlCommand {
         #[arg(long, value_name = "FILE", num_args = 1..)]
         log_file: Vec<PathBuf>,
     },
+    /// Creates the application's accounts, views and routines in the target, or updates them
+    Prepare(Box<prepare::PrepareArgs>),
     /// Moves the application to the target without losing a write, and starts reverse replication
     Cutover(Box<cutover::CutoverArgs>),
     /// Moves the application back to the former source, by the best method that is possible now

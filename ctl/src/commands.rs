@@ -117,6 +117,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::OperateLeader(command) => member::operate_leader::run(globals, command).await,
         CtlCommand::Backup(args) => backup::run(globals, args).await,
         CtlCommand::SupportBundle { output, log_file } => member::support_bundle::run(globals, output, &log_file).await,
+        CtlCommand::Prepare(args) => Box::pin(cutover::prepare::run(globals, &args)).await,
         CtlCommand::Cutover(args) => cutover::run(globals, args).await,
         CtlCommand::Rollback(args) => cutover::roll_back(globals, &args).await,
         CtlCommand::Completion { shell } => Ok(manual::completion(shell)),

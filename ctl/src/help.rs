@@ -8,7 +8,17 @@ use clap::Command;
 pub const GROUPS: &[(&str, &[&str])] = &[
     (
         "Migrate",
-        &["migrate", "query-status", "explain", "throttle", "validation", "check-statements", "cutover", "rollback"],
+        &[
+            "migrate",
+            "query-status",
+            "explain",
+            "throttle",
+            "validation",
+            "prepare",
+            "check-statements",
+            "cutover",
+            "rollback",
+        ],
     ),
     (
         "Manage sources and tasks",

@@ -18,6 +18,11 @@ impl Address {
         let lines: String = statements.into_iter().map(|sql| format!("\n{sql}")).collect();
         if lines.is_empty() { lines } else { format!("-- on {self}{lines}") }
     }
+
+    /// The inverse of [`script`](Self::script). It has none for another server's script, or for a shell command.
+    pub(crate) fn statements<'a>(&self, command: &'a str) -> std::str::Lines<'a> {
+        command.strip_prefix(&format!("-- on {self}\n")).unwrap_or_default().lines()
+    }
 }
 
 impl fmt::Display for Address {

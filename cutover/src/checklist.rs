@@ -9,12 +9,15 @@ mod fingerprint;
 mod missed_events;
 mod object_plan;
 mod objects;
+mod preparation;
 mod problem;
 mod program;
 mod proxies;
 mod schema;
 mod settings;
 mod statistics;
+
+use std::collections::BTreeSet;
 
 use dm_cutover_machine::{
     checklist::Item,
@@ -36,12 +39,14 @@ pub use self::{
     missed_events::missed_events,
     object_plan::ObjectPlan,
     objects::{Adoption, ObjectUpdate},
+    preparation::{Consent, Preparation, Preview},
     program::{create, remove},
     proxies::review_proxies,
     settings::session_differences,
     statistics::analyze,
 };
 use self::{
+    accounts::{Accounts, Terms},
     objects::{Objects, Occasion},
     schema::Schema,
 };
@@ -55,7 +60,7 @@ pub struct Review {
     pub update: ObjectUpdate,
     /// The triggers and events: within each role, in the order of creation.
     pub programs: Vec<Program>,
-    /// Name and text of those that are not empty: `schema`, `objects`, `accounts`, `object-grants` and
+    /// Name and text of those that are not empty: `schema`, `objects`, `accounts` and
     /// `restore-source`. They may contain password hashes.
     pub scripts: Vec<(String, String)>,
     /// Why the source's triggers and events cannot be moved to the target and restored later. Each forbids a reverse
@@ -80,28 +85,28 @@ pub async fn review(
         // First, so that it notices every change that the review may have missed.
         let fingerprint = Fingerprint::take(migration, inventory).await?;
         let objects = Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse)).await?;
-        let accounts = accounts::review(migration, &objects, own_locks).await?;
+        let terms = Terms { own_locks, adopts: false, verified: &BTreeSet::new() };
+        let accounts = Box::pin(Accounts::read(migration, inventory, &objects, terms)).await?;
         Result::Ok((fingerprint, objects, accounts))
     };
     let of_tables = async {
         let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
         Result::Ok((item, repairs, settings::review(migration, inventory, collations, is_set_by_sessions).await?))
     };
-    let ((fingerprint, objects, (accounts, account_scripts)), (schema, repairs, settings), statistics) = tokio::try_join!(
+    let ((fingerprint, objects, accounts), (schema, repairs, settings), statistics) = tokio::try_join!(
         Box::pin(of_objects),
         Box::pin(of_tables),
         Box::pin(statistics::review(migration, inventory))
     )?;
-    let scripts: [(&str, Vec<Section>); 5] = [
+    let scripts: [(&str, Vec<Section>); 4] = [
         ("schema", repairs),
         ("objects", objects.script()),
-        ("accounts", account_scripts.accounts),
-        ("object-grants", objects.before(account_scripts.object_grants)),
+        ("accounts", accounts.plan.script()),
         ("restore-source", objects.restore_script()),
     ];
     let scripts = scripts.iter().filter(|(_, sections)| !sections.is_empty());
     Ok(Review {
-        items: vec![schema, objects.item(), accounts, settings, statistics],
+        items: vec![schema, objects.item(), accounts.item(), settings, statistics],
         programs: objects.programs(),
         scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
         update: objects.update,
@@ -110,15 +115,18 @@ pub async fn review(
     })
 }
 
-/// The shell command that runs scripts in the target, from the folder in which dmctl saves them.
-fn script_command(migration: &Migration, scripts: &[&str]) -> String {
-    let server = &migration.target.servers()[0];
-    let client = format!("mysql --binary-mode -h {} -P {} -u root -p", shell_word(&server.host), server.port);
-    let files: Vec<String> =
-        scripts.iter().map(|it| shell_word(&format!("{}-{it}.sql", migration.task)).to_string()).collect();
-    match files.as_slice() {
-        [file] => format!("{client} < {file}"),
-        files => format!("cat {} | {client}", files.join(" ")),
+/// The shell command that runs a script in the target, from the folder in which dmctl saves it.
+fn script_command(migration: &Migration, script: &str) -> String {
+    let (server, file) = (&migration.target.servers()[0], format!("{}-{script}.sql", migration.task));
+    format!("mysql --binary-mode -h {} -P {} -u root -p < {}", shell_word(&server.host), server.port, shell_word(&file))
+}
+
+/// The `dmctl prepare` for the migration's accounts. It names the task that the operator knows, and not its reverse task.
+fn prepare_command(migration: &Migration) -> String {
+    let task = if is_way_back(migration) { reverse_name(migration.task.as_str()) } else { migration.task.to_string() };
+    match migration.options.accounts.as_slice() {
+        [] => format!("dmctl prepare {}", shell_word(&task)),
+        named => format!("dmctl prepare {} --accounts {}", shell_word(&task), shell_word(&named.join(","))),
     }
 }
 

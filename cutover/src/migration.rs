@@ -1,7 +1,7 @@
 //! The servers and rules of the task that is cut over, and the operator's options.
 
 use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
-use dm_cutover_machine::Options;
+use dm_cutover_machine::{Options, plan::Account};
 use dm_cutover_rules::{rollback_plan, writes};
 use dm_model::{SourceId, TableName, TaskName};
 use dm_mysql::inspector::Inspector;
@@ -32,6 +32,8 @@ pub struct Migration {
 pub struct Source {
     pub config: SubtaskConfig,
     pub rules: Rules,
+    /// The accounts that the write blocks of finished cutovers keep locked on its server.
+    pub own_locks: Vec<Account>,
     online_ddl: Option<OnlineDdl>,
 }
 
@@ -95,7 +97,12 @@ impl Source {
         let patterns = &config.online_ddl;
         // The patterns were checked when the task file was read.
         let online_ddl = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
-        Ok(Self { rules: config.rules()?, online_ddl: online_ddl.filter(|_| patterns.enabled), config })
+        Ok(Self {
+            rules: config.rules()?,
+            online_ddl: online_ddl.filter(|_| patterns.enabled),
+            own_locks: Vec::new(),
+            config,
+        })
     }
 
     pub fn id(&self) -> &SourceId {

@@ -6,6 +6,8 @@ mod findings;
 mod fixture;
 #[path = "cutover/objects.rs"]
 mod objects;
+#[path = "cutover/prepare.rs"]
+mod prepare;
 #[path = "cutover/programs.rs"]
 mod programs;
 #[path = "cutover/proof.rs"]

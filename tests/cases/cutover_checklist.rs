@@ -39,11 +39,51 @@ async fn tell_all(source: Server, target: Server) -> Result<()> {
         objects::a_printed_grant_does_not_hide_the_grant_on_a_pattern,
         objects::the_printed_grants_are_enough_to_create_everything,
         objects::what_the_target_has_already_is_examined,
-        objects::ddl_after_the_review_is_noticed,
-        accounts::an_account_is_followed_until_it_can_log_in,
-        accounts::global_privileges_count_with_a_session
+        objects::ddl_after_the_review_is_noticed
     );
     Ok(())
+}
+
+async fn tell_accounts(source: &Server, target: &Server) -> Result<()> {
+    tell!(
+        source,
+        target,
+        accounts::definers_come_before_objects_and_their_grants_after,
+        accounts::a_global_privilege_becomes_one_on_the_migrated_database,
+        accounts::a_password_that_is_rotated_after_the_script_is_noticed,
+        accounts::roles_are_active_as_in_the_source,
+        accounts::access_that_the_source_takes_away_ends,
+        accounts::somebody_elses_account_needs_consent,
+        accounts::the_plan_back_has_only_what_has_changed
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_from_mysql_8_0_to_8_4() -> Result<()> {
+    let (source, target) =
+        tokio::try_join!(Server::start(Version::MYSQL_8_0, ServerOptions::default()), MySql::start())?;
+    tell_accounts(&source, &target).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_from_mariadb_to_mysql_8_4() -> Result<()> {
+    let (source, target) = tokio::try_join!(MariaDb::start(), MySql::start())?;
+    tell_accounts(&source, &target).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_from_mysql_to_mariadb() -> Result<()> {
+    let (source, target) = tokio::try_join!(MySql::start(), MariaDb::start())?;
+    tell_accounts(&source, &target).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn accounts_from_mysql_to_tidb() -> Result<()> {
+    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    tell!(source, target, accounts::tidb_without_tls_needs_another_plugin);
+    tell_accounts(&source, &target).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,14 +111,7 @@ async fn from_mariadb_to_mysql_8_0() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn from_mysql_to_tidb() -> Result<()> {
     let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
-    tell!(
-        source,
-        target,
-        tables::settings_are_aligned,
-        objects::tidb_takes_only_views,
-        accounts::an_account_is_followed_until_it_can_log_in,
-        accounts::tidb_without_tls_needs_another_plugin
-    );
+    tell!(source, target, tables::settings_are_aligned, objects::tidb_takes_only_views);
     Ok(())
 }
 

@@ -109,6 +109,7 @@ answers!(
     CheckTaskResponse,
     CommonWorkerResponse,
     CutoverResponse,
+    PrepareResponse,
     DrainWorkerResponse,
     EncryptResponse,
     ExplainResponse,

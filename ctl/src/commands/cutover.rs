@@ -5,6 +5,7 @@
 
 mod follow;
 mod link;
+pub(super) mod prepare;
 mod progress;
 mod rollback;
 mod scripts;

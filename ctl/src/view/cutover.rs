@@ -3,6 +3,7 @@
 //! Prose is wrapped to the terminal. Commands never are, so that they can be pasted.
 
 mod brief;
+pub(crate) mod preparation;
 #[cfg(test)]
 mod tests;
 

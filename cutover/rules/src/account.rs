@@ -1,27 +1,38 @@
-//! Whether a source's accounts work in the target, and the [`Scripts`] that create them there.
+//! The accounts of a server, and the [`Plan`] that makes those of the target equal to the sources' (ADR 108).
+//!
+//! Accounts are equal if they have the same password and TLS requirement, and the same privileges on the migrated
+//! databases, both just after their login and with all their roles.
 
-mod access;
+mod class;
 mod hashes;
 mod login;
-mod scripts;
+mod mark;
+mod password;
+mod plan;
+mod rights;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
-use dm_ddl::ParseContext;
 use dm_model::{
-    Product, TableName,
+    Product,
     name::quote_identifier,
-    privilege::line::{Grant, Level, Line},
+    privilege::{
+        Platform,
+        line::{GRANT_OPTION, Grant, Level, Line},
+    },
 };
 
-use self::{access::portable, login::Login};
-pub use self::{hashes::application_hashes, scripts::Scripts};
-use crate::{
-    grant::{is_broad, narrow},
-    routes::{Routed, Routes},
+use self::login::Login;
+pub use self::{
+    class::Class,
+    hashes::application_hashes,
+    plan::{Change, Condition, Destination, Fault, Origin, Plan, Request},
 };
+
+/// MariaDB's role whose privileges every account has.
+const PUBLIC: &str = "`PUBLIC`";
 
 /// A user or role. No `Debug`: the statements contain password hashes.
 #[derive(Clone)]
@@ -30,227 +41,143 @@ pub struct Account {
     /// Empty for a role of MariaDB.
     pub host: String,
     pub create_sql: String,
+    /// Its own lines of SHOW GRANTS, without those of its roles.
     pub grants: Vec<String>,
 }
 
-/// What the target can take of a source's accounts.
-pub struct Destination {
-    pub product: Product,
-    /// It does not understand the source's CREATE USER and roles, as between MySQL and MariaDB.
-    pub is_foreign: bool,
-    /// The authentication plugins with which a client can log in.
-    pub plugins: BTreeSet<String>,
+/// The accounts of one server, and the settings that decide what they can do.
+#[derive(Clone)]
+pub struct Catalog {
+    pub platform: Platform,
+    pub accounts: Vec<Account>,
+    /// The user name of DM's account.
+    pub own_user: String,
     /// With it, MySQL takes the name of a database in a GRANT literally, even its backslashes.
     pub has_partial_revokes: bool,
-    /// The views and routines that it cannot take. No account needs a privilege on them.
-    pub refused: BTreeSet<TableName>,
-}
-
-/// How an account's privileges reach the migrated databases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
-    None,
-    /// Only by global privileges, as those of an administrator or a backup.
-    Global,
-    /// It was granted privileges on them or on their objects.
-    Granted,
-}
-
-/// Why an account of the source does not work in the target.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fault {
-    Missing,
-    /// As in ``SELECT ON `shop`.*``.
-    LacksPrivileges(String),
-    /// TiDB accepts a GRANT on columns, but may ignore it. The text is as for `LacksPrivileges`.
-    OnlyOnColumns(String),
-    /// With the account's name in the target, like the following.
-    Locked(String),
-    /// Its password cannot be carried over, was left out, or has expired.
-    NeedsPassword(String),
-    /// No client can log in with the plugin that it has in the target.
-    UnusablePlugin {
-        name: String,
-        plugin: String,
-    },
-    OtherPassword(String),
+    /// `lower_case_table_names` is not 0.
+    pub ignores_case: bool,
+    /// MySQL's `activate_all_roles_on_login`.
+    pub activates_all_roles: bool,
+    /// MySQL's `mandatory_roles`, as the variable has them.
+    pub mandatory_roles: String,
 }
 
 impl Account {
     /// Quoted, as in SQL.
     pub fn name(&self) -> String {
-        let user = quote_identifier(&self.user);
-        if self.host.is_empty() { user } else { format!("{user}@{}", quote_identifier(&self.host)) }
+        quoted(&self.user, &self.host)
+    }
+
+    /// Whether `password` is the account's. `None` if DM cannot compute the hashes of its authentication plugin.
+    pub fn has_password(&self, password: &str) -> Option<bool> {
+        let login = self.login();
+        password::matches(&login.plugin, &login.hash, password.as_bytes())
     }
 
     /// False for a role, and for a locked or expired account.
-    pub fn can_log_in(&self) -> bool {
-        let login = Login::parse(&self.create_sql);
-        !self.is_mariadb_role() && !login.is_locked && !login.is_expired
+    fn can_log_in(&self) -> bool {
+        let login = self.login();
+        !self.host.is_empty() && !login.is_locked && !login.is_expired
     }
 
-    /// `all`: the accounts of its server, among them its roles.
-    pub fn reach(&self, all: &[Self], routes: &Routes) -> Reach {
-        let mut reach = Reach::None;
-        for grant in self.with_roles(all).into_iter().flat_map(|it| &it.grants).filter_map(|sql| portable(sql)) {
-            let narrowed = narrowed_grants("x", &Vec::from_iter(access::to_sql(&grant, "x")), routes);
-            if narrowed.iter().any(|it| route(it, routes).is_ok()) {
-                if grant.level != Level::Global {
-                    return Reach::Granted;
-                }
-                reach = Reach::Global;
-            }
-        }
-        reach
+    /// Whether `--accounts` has its `user` or `user@host`.
+    fn is_among(&self, names: &[String]) -> bool {
+        names.iter().any(|name| *name == self.user || *name == format!("{}@{}", self.user, self.host))
     }
 
-    /// The account among the target's that takes this one's connections.
-    pub fn counterpart<'a>(&self, in_target: &'a [Self]) -> Option<&'a Self> {
-        let find = |host: &str| in_target.iter().find(|it| it.user == self.user && it.host.eq_ignore_ascii_case(host));
-        find(&self.host).or_else(|| find("%"))
+    fn login(&self) -> Login<'_> {
+        Login::parse(&self.create_sql)
     }
 
-    /// Whether the target has the account with its privileges. `all` and `in_target` are the accounts of the servers.
-    pub fn access_fault(
-        &self,
-        all: &[Self],
-        routes: &Routes,
-        in_target: &[Self],
-        destination: &Destination,
-    ) -> Option<Fault> {
-        let Some(other) = self.counterpart(in_target) else { return Some(Fault::Missing) };
-        let needed = self.narrowed_with_roles(all, routes);
-        let needed = needed.iter().filter_map(|it| route(it, routes).ok());
-        let needed = needed.filter(|it| it.references.is_disjoint(&destination.refused));
-        let needed: Vec<Grant> = needed.filter_map(|it| portable(&it.sql)).collect();
-        // An application that had no need for SET ROLE in the source will not run it in the target.
-        let uses_roles = other.has_default_role() || !self.has_default_role();
-        let holders = other.with_roles(if uses_roles { in_target } else { &[] });
-        let mut held: Vec<Grant> = holders.iter().flat_map(|it| &it.grants).filter_map(|sql| portable(sql)).collect();
-        held.retain(|it| !(destination.has_partial_revokes && access::has_pattern(it)));
-        let missing = |held: &[Grant]| {
-            Some(Vec::from_iter(access::missing(&needed, held)).join("; ")).filter(|it| !it.is_empty())
-        };
-        missing(&held).map(Fault::LacksPrivileges).or_else(|| {
-            held.iter_mut().for_each(|grant| grant.privileges.retain(|privilege| privilege.column.is_none()));
-            missing(&held).filter(|_| destination.product == Product::TiDb).map(Fault::OnlyOnColumns)
+    /// Its GRANT lines for privileges, without MySQL's partial revokes.
+    fn privileges(&self) -> impl Iterator<Item = Grant> {
+        self.grants.iter().filter_map(|sql| match Line::parse(sql) {
+            Line::Privileges(grant) => Some(grant).filter(|grant| !grant.is_revoked),
+            Line::Roles(_) | Line::DefaultRole | Line::Other => None,
         })
     }
 
-    /// Whether its clients can log in to the target, as `other` or, without that, as the script creates the account.
-    pub fn login_fault(&self, other: Option<&Self>, destination: &Destination) -> Option<Fault> {
-        let own = Login::parse(&self.create_sql);
-        let Some(other) = other else {
-            return (!destination.keeps_password(&own)).then(|| Fault::NeedsPassword(self.name()));
-        };
-        let (name, login) = (other.name(), Login::parse(&other.create_sql));
-        let hashes = own.native_hash().zip(login.native_hash());
-        if login.is_expired || (login.has_empty_password() && !own.has_empty_password()) {
-            Some(Fault::NeedsPassword(name))
-        } else if !destination.plugins.contains(&login.plugin) {
-            Some(Fault::UnusablePlugin { name, plugin: login.plugin })
-        } else if login.is_locked {
-            Some(Fault::Locked(name))
-        } else {
-            hashes.is_some_and(|(own, other)| !own.eq_ignore_ascii_case(other)).then_some(Fault::OtherPassword(name))
-        }
-    }
-
-    fn is_mariadb_role(&self) -> bool {
-        self.create_sql.starts_with("CREATE ROLE ")
-    }
-
-    fn has_default_role(&self) -> bool {
-        !Login::parse(&self.create_sql).default_roles.is_empty()
-            || self.grants.iter().any(|it| matches!(Line::parse(it), Line::DefaultRole))
-    }
-
-    fn roles(&self) -> Vec<String> {
+    fn granted_roles(&self) -> BTreeSet<String> {
         self.grants.iter().flat_map(|sql| Line::parse(sql).into_roles()).collect()
     }
 
-    /// The account, its roles among `all`, and theirs.
-    fn with_roles<'a>(&'a self, all: &'a [Self]) -> Vec<&'a Self> {
-        let (mut found, mut seen, mut waiting) = (vec![self], BTreeSet::from([self.name()]), self.roles());
+    fn default_roles(&self) -> BTreeSet<String> {
+        let of_lines = self.grants.iter().filter_map(|sql| sql.strip_prefix("SET DEFAULT ROLE ")?.rsplit_once(" FOR "));
+        of_lines.map(|(roles, _)| roles).chain([self.login().default_roles]).flat_map(role_names).collect()
+    }
+}
+
+impl Catalog {
+    /// `name` is quoted. The case of its host is ignored.
+    fn find(&self, name: &str) -> Option<&Account> {
+        let is_meant = |account: &&Account| {
+            name.eq_ignore_ascii_case(&account.name()) && name.starts_with(&quote_identifier(&account.user))
+        };
+        self.accounts.iter().find(is_meant)
+    }
+
+    /// MySQL and TiDB do not distinguish roles from accounts, so there it is a locked account that is granted to another.
+    fn is_role(&self, account: &Account) -> bool {
+        let is_granted = || {
+            let name = account.name();
+            self.accounts.iter().any(|member| self.roles(member).contains(&name))
+        };
+        account.host.is_empty() || (account.login().is_locked && is_granted())
+    }
+
+    /// The roles that the account can name in SET ROLE.
+    fn roles(&self, account: &Account) -> BTreeSet<String> {
+        let mandatory = role_names(&self.mandatory_roles).into_iter();
+        let mandatory = mandatory.map(|name| if name.contains("`@`") { name } else { format!("{name}@`%`") });
+        // MySQL creates a role with an expired password. Roles do not inherit the mandatory ones.
+        let mandatory = mandatory.filter(|_| !account.login().is_expired);
+        account.granted_roles().into_iter().chain(mandatory).collect()
+    }
+
+    /// The roles that are active just after the account's login.
+    fn active_roles(&self, account: &Account) -> BTreeSet<String> {
+        let roles = self.roles(account);
+        if self.activates_all_roles || self.is_role(account) { roles } else { &roles & &account.default_roles() }
+    }
+
+    /// The accounts with these names, and the roles that they contain.
+    fn with_contained(&self, names: impl IntoIterator<Item = String>) -> Vec<&Account> {
+        let (mut found, mut seen, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::from_iter(names));
         while let Some(name) = waiting.pop() {
-            if let Some(role) = all.iter().find(|it| it.name() == name).filter(|_| seen.insert(name.clone())) {
+            if let Some(role) = self.find(&name).filter(|_| seen.insert(name.clone())) {
                 found.push(role);
-                waiting.extend(role.roles());
+                waiting.extend(role.granted_roles());
             }
         }
         found
     }
-}
 
-impl Destination {
-    /// The statement that makes an account usable. It is a syntax error until the operator fills in the password.
-    pub fn set_password(&self, name: &str) -> String {
-        let plugin = match self.product {
-            // It has no WITH before BY, and switches to the native plugin.
-            Product::MariaDb => "",
-            Product::MySql if self.plugins.contains("caching_sha2_password") => "WITH caching_sha2_password ",
-            Product::MySql | Product::TiDb => "WITH mysql_native_password ",
+    /// Those whose privileges the account has while `roles` are active, beginning with itself.
+    fn holders<'a>(&'a self, account: &'a Account, roles: BTreeSet<String>) -> Vec<&'a Account> {
+        let public = (!account.host.is_empty()).then(|| PUBLIC.to_owned());
+        [vec![account], self.with_contained(roles.into_iter().chain(public))].concat()
+    }
+
+    fn class(&self, account: &Account) -> Class {
+        let holders = self.holders(account, self.roles(account));
+        let is_administrative = |grant: Grant| {
+            grant.level == Level::Global && grant.includes("CREATE USER") && grant.includes(GRANT_OPTION)
         };
-        format!("ALTER USER {name} IDENTIFIED {plugin}BY <password> ACCOUNT UNLOCK")
+        let administers = holders.into_iter().flat_map(Account::privileges).any(is_administrative);
+        Class::of(&account.user, administers, &[&self.own_user])
     }
 
-    /// Takes the escapes out of a routed GRANT or REVOKE, if the target would not understand them.
-    fn spell(&self, mut routed: Routed, routes: &Routes) -> Routed {
-        for name in routes.databases.values().filter(|_| self.has_partial_revokes && routed.names_database) {
-            let [escaped, plain] = [&name.replace('_', "\\_").replace('%', "\\%"), name]
-                .map(|it| format!(" ON {}.* ", quote_identifier(it)));
-            routed.sql = routed.sql.replacen(&escaped, &plain, 1);
-        }
-        routed
-    }
-
-    fn keeps_password(&self, login: &Login<'_>) -> bool {
-        let is_understood = !self.is_foreign || login.native_hash().is_some();
-        login.has_empty_password() || (is_understood && self.plugins.contains(&login.plugin))
+    fn is_mariadb(&self) -> bool {
+        self.platform.product == Product::MariaDb
     }
 }
 
-/// A global or wildcard grant stays in the list, so that the script shows it as skipped.
-fn narrowed_grants(name: &str, grants: &[String], routes: &Routes) -> Vec<String> {
-    let granted = |sql: &String| match Line::parse(sql) {
-        Line::Privileges(grant) => Some(grant).filter(|grant| !grant.is_revoked),
-        Line::Roles(_) | Line::DefaultRole | Line::Other => None,
-    };
-    let all: Vec<Grant> = grants.iter().filter_map(granted).collect();
-    let mut statements = Vec::new();
-    for sql in grants.iter().filter(|sql| !sql.starts_with("GRANT USAGE ON *.* ")) {
-        let grant = granted(sql);
-        let narrowed: Vec<String> =
-            routes.databases.keys().filter_map(|it| narrow(grant.as_ref()?, it, name, &all)).collect();
-        if narrowed.is_empty() || grant.is_some_and(|it| is_broad(&it)) {
-            statements.push(sql.clone());
-        }
-        statements.extend(narrowed);
-    }
-    statements
+fn quoted(user: &str, host: &str) -> String {
+    let user = quote_identifier(user);
+    if host.is_empty() { user } else { format!("{user}@{}", quote_identifier(host)) }
 }
 
-fn route(sql: &str, routes: &Routes) -> Result<Routed, &'static str> {
-    let routed = routes.apply(&with_routine_case(sql, routes), &ParseContext::default(), "", "")?;
-    // Old servers do not escape account names in SHOW GRANTS, so quotes prove nothing.
-    if routed.sql.contains(';') {
-        return Err("it contains a semicolon");
-    }
-    if sql.starts_with("GRANT ") && sql.contains(" ON ") && !routed.names_database && routed.references.is_empty() {
-        return Err("the privilege is not limited to migrated objects");
-    }
-    if sql.starts_with("REVOKE ") && !routed.names_database {
-        return Err("its database is not migrated");
-    }
-    Ok(routed)
-}
-
-/// SHOW GRANTS prints the name of a routine in lower case.
-fn with_routine_case(sql: &str, routes: &Routes) -> String {
-    let Some(Grant { level: Level::Object { kind, name }, .. }) = portable(sql) else { return sql.to_owned() };
-    let is_meant = |it: &&TableName| it.schema == name.schema && it.table.to_lowercase() == name.table;
-    match routes.objects.keys().find(is_meant).filter(|_| !kind.is_empty()) {
-        Some(routine) => sql.replacen(&format!(" {kind} {name} "), &format!(" {kind} {routine} "), 1),
-        None => sql.to_owned(),
-    }
+/// The quoted names in a list of roles, however the list quotes them.
+fn role_names(list: &str) -> Vec<String> {
+    if list.is_empty() { Vec::new() } else { Line::parse(&format!("GRANT {list} TO x")).into_roles() }
 }

@@ -6,7 +6,6 @@
 pub mod account;
 pub mod counter;
 pub mod definition;
-mod grant;
 pub mod inverse;
 pub mod object;
 pub mod rollback_plan;

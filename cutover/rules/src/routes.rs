@@ -30,8 +30,6 @@ pub struct Routed {
     pub sql: String,
     /// The migrated objects that it calls or names in full, by their names in the target.
     pub references: BTreeSet<TableName>,
-    /// Whether it names a migrated database as `database.*`.
-    pub names_database: bool,
     /// Names of renamed tables that were kept, because they may be columns or variables there.
     pub ambiguous: BTreeSet<String>,
 }
@@ -65,7 +63,6 @@ impl Routes {
                 routed.references.insert(target.clone());
                 (target.to_string(), idx + 2)
             } else if let Some(target) = self.databases.get(&first.replace("\\_", "_")).filter(|_| is_grant_level) {
-                routed.names_database = true;
                 // In a GRANT, an unescaped underscore is a wildcard.
                 (quote_identifier(&target.replace('_', "\\_").replace('%', "\\%")), idx)
             } else if let Some(target) = self.objects.get(&TableName::new(from, first.as_str())) {

@@ -12,8 +12,9 @@ mod session;
 pub(crate) mod statement;
 
 pub use self::{
-    access::{Class, GrantTables, Level, Login, Privilege},
+    access::{GrantTables, Level, Login, Privilege},
     footprint::{Code, CodeKind, Effect, Footprint},
     proposal::{Proposal, Situation},
     session::{ServerSession, Transaction},
 };
+pub use crate::account::Class;

@@ -33,14 +33,12 @@ use dm_cutover_rules::{
 use dm_model::{
     TableName,
     human::{plural, short_list, short_list_of_clauses},
-    shell_word,
 };
 use dm_mysql::inspector::Inspector;
 
 use crate::{Address, Inventory, Migration, Result};
 
 pub use self::update::ObjectUpdate;
-pub(crate) use self::user::current_user;
 use self::{
     dependencies::{Catalog, Dependencies},
     functions::Functions,
@@ -48,8 +46,9 @@ use self::{
     restoration::Restoration,
     source::SourceObjects,
     update::{Change, Verb},
+    user::current_user,
 };
-use crate::checklist::{definitions, is_way_back, problem::ChecklistProblem, settings::set_globally};
+use crate::checklist::{definitions, is_way_back, prepare_command, problem::ChecklistProblem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
@@ -268,29 +267,6 @@ impl Objects {
         self.restorations.iter().map(Restoration::to_section).collect()
     }
 
-    /// Puts the missing views and routines before the `grants` on them, so that the operator can run the script before
-    /// the cutover. It can be repeated.
-    pub(crate) fn before(&self, grants: Vec<Section>) -> Vec<Section> {
-        let replaced = self.missing.iter().filter(|it| is_passive(it) && !grants.is_empty()).map(|creation| {
-            let mut section = creation.to_section();
-            section.statements.insert(0, creation.drop_sql());
-            section
-        });
-        let mut sections: Vec<Section> = replaced.collect();
-        if !sections.is_empty() {
-            let title =
-                "Without NO_AUTO_CREATE_USER, a GRANT would create a missing account with no password.".to_owned();
-            sections.push(Section { title, statements: vec!["SET sql_mode = DEFAULT".to_owned()], refusal: None });
-        }
-        let refused: Vec<&Creation> = self.missing.iter().filter(|it| is_passive(it) && it.refusal.is_some()).collect();
-        for mut grant in grants {
-            let object = refused.iter().find(|it| grant.statements.concat().contains(&it.name.to_string()));
-            grant.refusal = object.map(|it| format!("the target lacks {}", it.title()));
-            sections.push(grant);
-        }
-        sections
-    }
-
     /// Shards usually have the same objects, which are created once.
     fn add_missing(&mut self, new: Creation) {
         match self.missing.iter_mut().find(|it| it.object.kind == new.object.kind && it.name == new.name) {
@@ -367,7 +343,7 @@ impl Objects {
             std::mem::take(&mut self.creatable).into_iter().partition(|it| is_replaced(it) && is_granted(&it.name));
         self.creatable = others;
         if !spared.is_empty() {
-            let command = format!("dmctl prepare {}", shell_word(migration.task.as_str()));
+            let command = prepare_command(migration);
             self.findings.push(
                 ChecklistProblem::GrantedRoutines { objects: titles(&spared) }
                     .blocks([command])
@@ -430,7 +406,7 @@ impl Objects {
         }
         let (foreign, stale): (Vec<Creation>, Vec<Creation>) = stale.into_iter().partition(is_passive);
         if !foreign.is_empty() {
-            let command = format!("dmctl prepare {} --adopt", shell_word(migration.task.as_str()));
+            let command = format!("{} --adopt", prepare_command(migration));
             self.findings.push(
                 ChecklistProblem::Unmanaged { objects: titles(&foreign) }
                     .blocks([command])

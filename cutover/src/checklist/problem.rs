@@ -56,24 +56,6 @@ pub(crate) enum ChecklistProblem {
     NotCreated { title: String, reason: String },
     #[error("{side} has changed since the checklist was made: {objects}")]
     Changed { side: Side, objects: String },
-    #[error("the target lacks {what}")]
-    MissingAccess { what: String },
-    #[error("TiDB may ignore privileges on columns: {privileges}")]
-    ColumnPrivileges { privileges: String },
-    #[error("in the target, these accounts are locked: {accounts}")]
-    Locked { accounts: String },
-    #[error("in the target, these accounts need their password set: {accounts}")]
-    NeedsPassword { accounts: String },
-    #[error("clients cannot use the authentication plugin that these accounts have in the target: {accounts}")]
-    UnusablePlugin { accounts: String },
-    #[error("in the target, these accounts have another password: {accounts}")]
-    OtherPassword { accounts: String },
-    #[error("cannot read the accounts of {server}: {reason}")]
-    HiddenAccounts { server: String, reason: String },
-    #[error(
-        "cannot determine the application's account, and the target lacks these with global privileges: {accounts}"
-    )]
-    UnknownApplication { accounts: String },
     #[error("in the target, {difference}")]
     Setting { difference: String },
     #[error("in the target, {difference}")]
@@ -137,9 +119,7 @@ impl Coded for ChecklistProblem {
                 61543,
                 "Adapt their definitions from the objects script, and create them yourself; triggers and events only after the cutover.",
             ),
-            Self::MissingDefiner { .. } => {
-                (61544, "Create these accounts in the target; the accounts script does that.")
-            }
+            Self::MissingDefiner { .. } => (61544, "Run `dmctl prepare`, which creates these accounts in the target."),
             Self::Unprivileged { .. } => (61545, "Grant the privileges in the target."),
             Self::Restricted { .. } => (
                 61546,
@@ -181,27 +161,6 @@ impl Coded for ChecklistProblem {
             }
             Self::NotCreated { .. } => (61553, "Remove the cause, and repeat the command."),
             Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
-            Self::MissingAccess { .. } => (
-                61555,
-                "Review the accounts script and run it in the target. It limits all privileges to the migrated databases.",
-            ),
-            Self::ColumnPrivileges { .. } => {
-                (61566, "Grant them on the whole tables. If your TiDB enforces them, accept this finding.")
-            }
-            Self::Locked { .. } => (61556, "Unlock them in the target."),
-            Self::NeedsPassword { .. } => (
-                61557,
-                "Set the passwords once the accounts exist. The target cannot use the source's hashes, or the passwords are empty or expired there.",
-            ),
-            Self::UnusablePlugin { .. } => (
-                61558,
-                "Set the passwords with another plugin. Or enable the plugin in the target: TiDB needs TLS for `caching_sha2_password`, and MySQL 8.4 needs `--mysql-native-password=ON`.",
-            ),
-            Self::OtherPassword { .. } => (61559, "Give the application the new passwords when it switches."),
-            Self::HiddenAccounts { .. } => {
-                (61560, "Grant the privilege on that server, or check the accounts yourself.")
-            }
-            Self::UnknownApplication { .. } => (61565, "Name the application's accounts with `--accounts`."),
             Self::Setting { .. } => (
                 61561,
                 "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, leave the server as it is, and record them for `dmctl check-statements TASK --log FILE`.",

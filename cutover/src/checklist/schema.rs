@@ -100,7 +100,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
         findings = vec![
             ChecklistProblem::Schema { differences }
-                .blocks([script_command(migration, &["schema"])])
+                .blocks([script_command(migration, "schema")])
                 .about(repairs.iter().flat_map(|it| &it.statements)),
         ];
     }

@@ -6,7 +6,7 @@ use axum::{
     response::{Html, IntoResponse, Response},
 };
 use dm_web::{
-    action::{Action, Outcome},
+    action::{Action, Outcome, verbs::prepare},
     page,
     url::Params,
 };
@@ -54,7 +54,7 @@ async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
     if !action.is_complete() {
         return Ok(redirect(&action.url()));
     }
-    let (status, outcome) = match visit.send(&action, action.request()).await {
+    let (status, outcome) = match visit.send(&action, prepare::with_entries(action.request(), form)).await {
         Ok(outcome) => (if outcome.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT }, outcome),
         Err(Failure { status, text }) => (status, Outcome::new(false, text)),
     };

@@ -102,6 +102,7 @@ macro_rules! requests {
         fn rpc_of(request: &Request) -> Rpc {
             match request {
                 $(Request::$variant(_) => Rpc::$rpc,)*
+                Request::Prepare(_) => Rpc::Prepare,
                 Request::CheckCutover(_) => Rpc::CheckCutover,
             }
         }
@@ -111,6 +112,11 @@ macro_rules! requests {
             pub(super) async fn send(&self, action: &dm_web::action::Action, request: Request) -> Result<Outcome, Failure> {
                 Ok(match request {
                     $(Request::$variant(it) => self.api().$method(self.caller.request(it)).await?.into_inner().into(),)*
+                    Request::Prepare(it) => {
+                        let was_applied = !it.dry_run;
+                        let response = self.api().prepare(self.caller.request(it)).await?.into_inner();
+                        Outcome::of_preparation(response, was_applied)
+                    }
                     Request::CheckCutover(it) => {
                         let response = self.api().check_cutover(self.caller.request(it)).await?.into_inner();
                         let outcome = Outcome::new(response.result, response.msg.clone());

@@ -1,5 +1,7 @@
 //! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the driver does the work.
 
+mod prepare;
+
 use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -30,6 +32,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+pub(crate) use self::prepare::prepare;
 use super::{
     acceptances,
     completion::VALIDATION,

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover::{Failure, Migration, Result, checklist};
-use dm_cutover_machine::{Cutover, Event, Options, Secret, Step};
+use dm_cutover_machine::{
+    Cutover, Event, Options, Secret, Step,
+    plan::{Account, Restriction},
+};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{
@@ -78,7 +81,30 @@ pub(super) fn migration(
         subtask.from = subtask.from.server_at(address).unwrap_or(subtask.from);
         subtasks.push(subtask);
     }
-    Ok(Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?)
+    let mut migration =
+        Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?;
+    let state = context.leading.borrow().as_ref().map(|leading| leading.cluster.local());
+    if let Some(state) = state {
+        for source in &mut migration.sources {
+            source.own_locks = locked_accounts(&state, &source.config.from.address());
+        }
+    }
+    Ok(migration)
+}
+
+/// The accounts that the write blocks of all cutovers in force keep locked on the server at `address`.
+pub(super) fn locked_accounts(state: &State, address: &str) -> Vec<Account> {
+    let mut accounts = Vec::new();
+    for record in state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some()) {
+        let is_there =
+            |source: &SourceId| record.subtasks.iter().any(|files| files.source == *source && files.address == address);
+        let blocks = record.cutover.plan.blocks.iter().filter(|block| is_there(&block.source));
+        accounts.extend(blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| match restriction {
+            Restriction::LockedAccount(account) => Some(account.clone()),
+            Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
+        }));
+    }
+    accounts
 }
 
 impl Run<'_> {

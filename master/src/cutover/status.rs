@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use dm_cutover::write_block;
 use dm_cutover_machine::{
     Cause, Cutover, Stage, Step,
-    checklist::{Checklist, Finding, Item, Severity, Topic},
+    checklist::{Checklist, Finding, Item, Severity},
     options::{Runner, TrafficCommand},
     plan::Restriction,
 };
@@ -147,7 +147,7 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
 }
 
 /// Without `accept`, the finding has no id.
-fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFinding {
+pub(super) fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFinding {
     let acceptable = finding.acceptable_id().zip(accept);
     let (id, accept_command) =
         acceptable.map(|(id, accept)| (id.to_string(), format!("{accept}{id}"))).unwrap_or_default();
@@ -375,11 +375,6 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 );
             } else if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
                 advise(&format!("Connect the application to {}.", status.target_side), String::new());
-            }
-            if status.scripts.iter().any(|name| name == "object-grants")
-                && cutover.checklist.items.iter().any(|item| item.topic == Topic::Accounts && item.n_accepted.is_some())
-            {
-                advise("Run the object-grants script in the target.", String::new());
             }
         }
         (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) if status.proxies.is_empty() => {

@@ -102,6 +102,7 @@ commands! {
     CheckStatements Operator write check_statements(CheckStatementsRequest) -> StatementCheckResponse = statements::check;
 
     // scripts contain password hashes, so viewers get only the status
+    Prepare Admin write prepare(PrepareRequest) -> PrepareResponse = cutover::prepare;
     CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse = cutover::check;
     StartCutover Admin write start_cutover(StartCutoverRequest) -> CutoverResponse = cutover::start;
     CheckRollback Admin write check_rollback(CheckRollbackRequest) -> CheckCutoverResponse = rollback::check;

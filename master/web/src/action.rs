@@ -48,6 +48,7 @@ pub enum Request {
     RepairValidation(pb::RepairValidationRequest),
     OperateValidationError(pb::OperateValidationErrorRequest),
     CheckStatements(pb::CheckStatementsRequest),
+    Prepare(pb::PrepareRequest),
     CheckCutover(pb::CheckCutoverRequest),
     StartCutover(pb::StartCutoverRequest),
     OperateCutover(pb::OperateCutoverRequest),
@@ -221,6 +222,7 @@ impl Action {
         match &mut request {
             Request::OperateTable(pb::OperateTableRequest { dry_run, .. })
             | Request::Throttle(pb::ThrottleRequest { dry_run, .. })
+            | Request::Prepare(pb::PrepareRequest { dry_run, .. })
             | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
             | Request::Rollback(pb::RollbackRequest { dry_run, .. })
             | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,

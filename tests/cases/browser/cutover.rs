@@ -54,7 +54,15 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
 
     let script = page.evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())").await?;
     ensure!(script.as_str().is_some_and(|it| it.contains("CREATE USER")), "{script}");
-    it.target.execute_as_root(&APPLICATION).await?;
+    page.follow("[data-action=prepare]").await?;
+    ensure!(page.all("[data-details] li", "textContent").await?.concat().contains("CREATE USER"));
+    page.audit("prepare").await?;
+    let entries = "for (const [name, value] of [['administrator', 'root'], ['password-of-app@%', 's3cret']]) \
+        document.getElementsByName(name).forEach(field => field.value = value)";
+    page.evaluate(entries).await?;
+    confirm(page, "prepare").await?;
+    check(page).await?;
+    page.text("[data-item=accounts][data-state=ok]").await?;
     page.click("[data-item=schema] [name=accept]").await?;
     check(page).await?;
     page.text("[data-item=schema][data-state=accepted]").await.map(drop)

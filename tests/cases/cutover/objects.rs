@@ -1,30 +1,20 @@
-//! From a checklist that blocks to an application that runs, with dmctl's scripts. The test program `cutover_checklist`
+//! From a checklist that blocks to an application that runs, with `dmctl prepare`. The test program `cutover_checklist`
 //! has the single findings.
-
-use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{Environment, checklist, items, migrate_library};
+use crate::fixture::{Environment, items, migrate_library};
 
 const ACCOUNTS: [&str; 3] =
     ["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON lib.* TO app", "GRANT SELECT ON lib.a_count TO app"];
 
-/// Runs the scripts for the accounts, and then the SQL of all findings in the target.
-async fn obey_dry_run(env: &Environment) -> Result<()> {
-    let report = env.json("cutover lib --dry-run").await?;
-    for name in ["lib-accounts.sql", "lib-object-grants.sql"] {
-        ensure!(std::fs::metadata(env.folder.path().join(name))?.permissions().mode() & 0o777 == 0o600);
-        env.run_script(name, &env.target).await?;
-    }
-    ensure!(Conn::new(env.target.opts_as("app", "")).await.is_err());
-    let findings = items(&checklist(&report)["items"]).flat_map(|item| items(&item["findings"]));
-    let lines = findings.filter_map(|it| it["command"].as_str()).flat_map(str::lines);
-    for sql in lines.filter(|it| it.ends_with(';')) {
-        env.target.execute_as_root(&[&sql.replace("<password>", "'x'")]).await?;
-    }
+/// Prepares the target as far as it can take the source's objects.
+async fn prepare(env: &Environment) -> Result<()> {
+    std::fs::write(env.folder.path().join("passwords"), "app=x")?;
+    let report = env.json("prepare lib --yes --admin root --passwords passwords --change-settings").await?;
+    ensure!(report["result"] == false && items(&report["accountChanges"]).next().is_none(), "{report}");
     Ok(())
 }
 
@@ -50,7 +40,7 @@ async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
     ensure!(text.contains("What remains: Objects, Accounts, Settings.") && !text.contains('\x1b'), "{text}");
     let script = env.file("lib-objects.sql")?;
     ensure!(script.matches("-- SKIPPED").count() == 3 && !script.contains('\x1b'), "{script}");
-    obey_dry_run(env).await?;
+    prepare(env).await?;
     env.cutover("lib --dry-run", &[61543]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await?;
@@ -64,7 +54,7 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
     migrate_library(env, "mysql", &env.mysql).await?;
     env.mysql.execute_as_root(&ACCOUNTS).await?;
-    obey_dry_run(env).await?;
+    prepare(env).await?;
     env.cutover("lib --dry-run", &[61543]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await

@@ -32,7 +32,8 @@ impl<'a> Shop<'a> {
     pub(crate) async fn copy(source: &'a Server, target: &'a Server) -> Result<Self> {
         for (server, name) in [(source, "shop"), (target, "moved")] {
             let database = format!(
-                "DROP USER IF EXISTS app, lean, owner; DROP DATABASE IF EXISTS {name}; DROP DATABASE IF EXISTS dm_meta; \
+                "DROP USER IF EXISTS app, lean, owner; DROP ROLE IF EXISTS clerk; \
+                 DROP DATABASE IF EXISTS {name}; DROP DATABASE IF EXISTS dm_meta; \
                  CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; USE {name}"
             );
             server.execute_as_root(&[&[database.as_str()][..], &TABLES].concat()).await?;

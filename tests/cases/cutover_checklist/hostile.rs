@@ -11,7 +11,7 @@ use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, ServerOptions, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, migration, obey, ok, review, run_in_shell};
+use crate::fixture::{Shop, migration, ok, review, run_in_shell};
 
 async fn resists(version: Version) -> Result<Server> {
     let server = Server::start(version, ServerOptions::default()).await?;
@@ -141,13 +141,11 @@ async fn scripts_only_create_the_objects(shop: &Shop<'_>) -> Result<()> {
         "UPDATE mysql.proc SET body = 'DO 1; CREATE DATABASE owned' WHERE name = 'stacked'",
     ];
     shop.source.execute_as_root(&hostile).await?;
-    let found = shop.expect(Topic::Accounts, &[61555]).await?;
+    let found = shop.expect(Topic::Accounts, &[61761, 61555]).await?;
     ensure!(found.scripts.iter().all(|(_, text)| !text.contains('\x1b')));
     let client = format!("mysql --binary-mode -h 127.0.0.1 -P {} -u root", shop.target.port());
     run_in_shell(&found, &format!("{client} < shop-objects.sql")).await?;
-    // Out of order, the grants must not create their account.
-    ensure!(run_in_shell(&found, &format!("{client} < shop-object-grants.sql")).await.is_err());
-    obey(&found, Topic::Accounts, shop.target).await?;
+    run_in_shell(&shop.review().await?, &format!("{client} < shop-accounts.sql")).await?;
     shop.log_in("").await?.query_drop("CALL quoted()").await?;
     shop.target.execute(&["CREATE DATABASE owned"]).await
 }

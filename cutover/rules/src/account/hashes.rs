@@ -7,34 +7,38 @@ use dm_model::{
     privilege::line::{Level, Line},
 };
 
-use super::{Account, login::Login};
+use super::{Account, Catalog, Class};
 
-/// The user name and hash, as in `mysql.user`, of each account among `all` that was granted privileges in one of the
+/// The user name and hash, as in `mysql.user`, of each of the application's accounts that was granted privileges in one of the
 /// migrated `databases`.
 ///
-/// Omits the accounts of `own_users`, which are DM's, and of administrators. These hashes have no salt, so it also omits
-/// an account that shares its password with one of those.
-pub fn application_hashes(all: &[Account], databases: &[String], own_users: &[&str]) -> Vec<(String, String)> {
-    let (privileged, ordinary): (Vec<&Account>, Vec<&Account>) = all
-        .iter()
-        .partition(|account| own_users.contains(&account.user.as_str()) || lines(account, all).iter().any(administers));
+/// Omits DM's accounts, of which `target_user` is the one in the target, and all that could read other hashes. These
+/// hashes have no salt, so it also omits an account that shares its password with one of those.
+pub fn application_hashes(source: &Catalog, databases: &[String], target_user: &str) -> Vec<(String, String)> {
+    let is_privileged = |account: &&Account| {
+        source.class(account) != Class::Application
+            || account.user == target_user
+            || lines(account, source).iter().any(administers)
+    };
+    let (privileged, ordinary): (Vec<&Account>, Vec<&Account>) = source.accounts.iter().partition(is_privileged);
     let withheld: BTreeSet<String> = privileged.into_iter().filter_map(native_hash).collect();
     let is_migrated = |line: &Line| databases.iter().any(|database| grants_in(line, database));
     ordinary
         .into_iter()
-        .filter(|account| lines(account, all).iter().any(is_migrated))
+        .filter(|account| lines(account, source).iter().any(is_migrated))
         .filter_map(|account| Some((account.user.clone(), native_hash(account)?)))
         .filter(|(_, hash)| !withheld.contains(hash))
         .collect()
 }
 
 /// The grants of the account and of its roles.
-fn lines(account: &Account, all: &[Account]) -> Vec<Line> {
-    account.with_roles(all).into_iter().flat_map(|holder| &holder.grants).map(|sql| Line::parse(sql)).collect()
+fn lines(account: &Account, source: &Catalog) -> Vec<Line> {
+    let holders = source.holders(account, source.roles(account));
+    holders.into_iter().flat_map(|holder| &holder.grants).map(|sql| Line::parse(sql)).collect()
 }
 
 fn native_hash(account: &Account) -> Option<String> {
-    Some(Login::parse(&account.create_sql).native_hash()?.trim_matches('\'').to_uppercase())
+    account.login().native_hash().map(str::to_owned)
 }
 
 /// Even SELECT counts, if it is global or on the `mysql` database, because it reads the hashes of all accounts. So does a
@@ -64,7 +68,10 @@ fn grants_in(line: &Line, database: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dm_model::Product;
+
     use super::*;
+    use crate::account::tests::catalog;
 
     /// The hash consists of `digit`.
     fn account(user: &str, digit: &str, grants: &[&str]) -> Account {
@@ -91,6 +98,6 @@ mod tests {
         ];
         let expected = [("app", "1"), ("report", "2"), ("by_role", "3")];
         let expected = expected.map(|(user, digit)| (user.to_owned(), format!("*{}", digit.repeat(40))));
-        assert_eq!(application_hashes(&all, &["shop".to_owned()], &["dm"]), expected);
+        assert_eq!(application_hashes(&catalog(Product::MySql, &all), &["shop".to_owned()], "mover"), expected);
     }
 }

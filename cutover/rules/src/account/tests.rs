@@ -1,127 +1,245 @@
-//! Accounts as the three products show them.
+//! Plans for accounts as the three products show them. The database `shop` is routed to `my_shop`.
 
+use dm_cutover_machine::plan;
 use dm_model::TableName;
 
-use super::*;
-use crate::script;
+use super::{mark::Mark, *};
+use crate::routes::Routes;
 
-const HASH: &str = "'*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
+const NATIVE: &str = "IDENTIFIED WITH 'mysql_native_password' AS '*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
 const SHA2: &str = "IDENTIFIED WITH 'caching_sha2_password' AS 0x2441 REQUIRE NONE PASSWORD EXPIRE DEFAULT";
+const OTHER_SHA2: &str = "IDENTIFIED WITH 'caching_sha2_password' AS 0x2442";
+const ROLE: &str = "PASSWORD EXPIRE ACCOUNT LOCK";
 
-fn app(options: &str, grants: &[&str]) -> Account {
-    let grants = grants.iter().map(|it| format!("GRANT {it} TO `app`@`%`")).collect();
-    Account { user: "app".into(), host: "%".into(), create_sql: format!("CREATE USER `app`@`%` {options}"), grants }
-}
-
-fn routes() -> Routes {
-    let table = (TableName::new("shop", "t"), TableName::new("my_shop", "t"));
-    let routine = (TableName::new("shop", "Buy"), TableName::new("my_shop", "Buy"));
-    Routes { databases: [("shop".into(), "my_shop".into())].into(), objects: [table, routine].into() }
-}
-
-fn destination(product: Product, is_foreign: bool, plugin: &str) -> Destination {
-    Destination {
-        product,
-        is_foreign,
-        plugins: [plugin.to_owned()].into(),
+pub(super) fn catalog(product: Product, accounts: &[Account]) -> Catalog {
+    Catalog {
+        platform: Platform::new(product, if product == Product::MariaDb { (10, 11, 0) } else { (8, 4, 0) }),
+        accounts: accounts.to_vec(),
+        own_user: "dm".to_owned(),
         has_partial_revokes: false,
-        refused: BTreeSet::new(),
+        ignores_case: false,
+        activates_all_roles: false,
+        mandatory_roles: String::new(),
     }
 }
 
-fn statements(accounts: &[Account], destination: &Destination) -> Vec<String> {
-    let mut scripts = Scripts::default();
-    scripts.add(accounts, destination, &routes(), &BTreeSet::new(), &BTreeSet::new());
-    script::render(&scripts.accounts).lines().skip(2).filter(|it| it.ends_with(';')).map(str::to_owned).collect()
+fn mysql(accounts: &[Account]) -> Catalog {
+    catalog(Product::MySql, accounts)
+}
+
+fn account(user: &str, options: &str, grants: &[&str]) -> Account {
+    let grants = grants.iter().map(|grant| format!("GRANT {grant} TO `{user}`@`%`")).collect();
+    Account { user: user.into(), host: "%".into(), create_sql: format!("CREATE USER `{user}`@`%` {options}"), grants }
+}
+
+fn app(grants: &[&str]) -> Account {
+    account("app", NATIVE, grants)
+}
+
+/// With the fingerprints of the accounts that have these `options`.
+fn marked(mut marked: Account, options: &[&str]) -> Account {
+    let fingerprints = options.iter().map(|options| account("x", options, &[]).login().fingerprint()).collect();
+    marked.grants.push(Mark::new("shop", fingerprints).grant(&marked.name()));
+    marked
+}
+
+struct Case {
+    source: Catalog,
+    target: Catalog,
+    own_locks: Vec<plan::Account>,
+    is_rollback: bool,
+    adopts: bool,
+}
+
+impl Case {
+    fn new(source: Catalog, target: Catalog) -> Self {
+        Self { source, target, own_locks: Vec::new(), is_rollback: false, adopts: false }
+    }
+
+    fn plan(&self) -> Plan {
+        let objects = ["t", "v", "Buy"].map(|name| (TableName::new("shop", name), TableName::new("my_shop", name)));
+        let routes = Routes { databases: [("shop".into(), "my_shop".into())].into(), objects: objects.into() };
+        let plugins = if self.target.platform.product == Product::MySql { 2 } else { 1 };
+        let target = Destination {
+            catalog: self.target.clone(),
+            plugins: [login::NATIVE, login::CACHING_SHA2].into_iter().take(plugins).map(str::to_owned).collect(),
+            tables: [TableName::new("my_shop", "t")].into(),
+            missing: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            own_locks: &self.own_locks,
+        };
+        let (nobody, Self { is_rollback, adopts, .. }) = (&BTreeSet::new(), self);
+        let task = if *is_rollback { "shop-back" } else { "shop" };
+        let request = Request {
+            task,
+            named: &[],
+            definers: nobody,
+            is_rollback: *is_rollback,
+            adopts: *adopts,
+            verified: nobody,
+        };
+        Plan::new(&[Origin { catalog: self.source.clone(), routes: &routes, own_locks: &[] }], &target, request)
+    }
+
+    /// The statements as they are shown, without those for marks, and without the hosts.
+    fn statements(&self) -> Vec<String> {
+        let shown = self.plan().changes.into_iter().map(|change| change.shown.replace("@`%`", ""));
+        shown.filter(|line| !line.starts_with("--")).collect()
+    }
+
+    /// The names of the variants.
+    fn faults(&self) -> Vec<String> {
+        let name =
+            |fault: Fault| format!("{fault:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>();
+        self.plan().faults.into_iter().map(|(_, fault)| name(fault)).collect()
+    }
 }
 
 #[test]
-fn a_mariadb_account_keeps_its_hash_tls_and_the_privileges_of_its_roles() {
-    let grants = vec!["GRANT SELECT, DELETE HISTORY ON `shop`.* TO `r`".to_owned()];
-    let role = Account { user: "r".into(), host: String::new(), create_sql: "CREATE ROLE `r`".into(), grants };
-    let options = format!("IDENTIFIED BY PASSWORD {HASH} REQUIRE SSL WITH MAX_STATEMENT_TIME 1");
-    let accounts = [app(&options, &["`r`", "UPDATE (`a`, `b`) ON `shop`.`t`"]), role];
+fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
+    let others = [
+        account("dba", NATIVE, &["ALL PRIVILEGES, GRANT OPTION ON *.*"]),
+        account("dm", NATIVE, &["SELECT ON *.*"]),
+        account("repl", NATIVE, &["REPLICATION SLAVE, GRANT OPTION ON *.*"]),
+        account("tenant", NATIVE, &["SELECT ON `crm`.*"]),
+    ];
+    let case = Case::new(mysql(&[&[app(&["SELECT, INSERT, PROCESS ON *.*"])][..], &others].concat()), mysql(&[]));
     assert_eq!(
-        statements(&accounts, &destination(Product::MySql, true, "mysql_native_password")),
-        [
-            &format!(
-                "CREATE USER IF NOT EXISTS `app`@`%` IDENTIFIED WITH mysql_native_password AS {HASH} REQUIRE SSL;"
-            ),
-            "GRANT UPDATE (`a`), UPDATE (`b`) ON `my_shop`.`t` TO `app`@`%`;",
-            r"GRANT SELECT ON `my\_shop`.* TO `app`@`%`;",
-        ]
+        case.statements(),
+        ["CREATE USER `app` IDENTIFIED <as in the source>", r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]
     );
-    let without_native = statements(&accounts, &destination(Product::MySql, true, "caching_sha2_password"));
-    assert_eq!(without_native[0], "CREATE USER IF NOT EXISTS `app`@`%` REQUIRE SSL ACCOUNT LOCK;");
+    assert_eq!(case.plan().administrative["`app`@`%`"], "PROCESS");
 }
 
 #[test]
-fn a_tidb_without_tls_cannot_serve_caching_sha2_password() {
-    let (account, tidb) =
-        (app(SHA2, &["SELECT ON `shop`.*"]), destination(Product::TiDb, false, "mysql_native_password"));
-    let (name, plugin) = (account.name(), "caching_sha2_password".to_owned());
-    assert_eq!(account.login_fault(None, &tidb), Some(Fault::NeedsPassword(name.clone())));
-    assert_eq!(account.login_fault(Some(&account), &tidb), Some(Fault::UnusablePlugin { name, plugin }));
-    assert_eq!(statements(&[account], &tidb)[0], "CREATE USER IF NOT EXISTS `app`@`%` ACCOUNT LOCK;");
-}
-
-#[test]
-fn an_account_without_its_password_is_not_merely_unlocked() {
-    let mysql = destination(Product::MySql, false, "caching_sha2_password");
-    let fault = |options: &str| app(SHA2, &[]).login_fault(Some(&app(options, &[])), &mysql);
-    let name = app("", &[]).name();
-    assert_eq!(fault(SHA2), None);
-    assert_eq!(fault(&format!("{SHA2} ACCOUNT LOCK")), Some(Fault::Locked(name.clone())));
-    assert_eq!(fault("IDENTIFIED WITH 'caching_sha2_password' ACCOUNT LOCK"), Some(Fault::NeedsPassword(name)));
-}
-
-#[test]
-fn privileges_are_compared_by_what_they_allow() {
-    for (source, target, missing) in [
-        ("ALL PRIVILEGES ON `shop`.*", "ALL PRIVILEGES ON *.*", None),
-        ("SELECT, PROCESS ON *.*", "SELECT ON `my%`.*", None),
-        ("UPDATE (`a`) ON `shop`.`t`", "SELECT,UPDATE ON my_shop.t", None),
-        ("SELECT ON `other`.*", "USAGE ON *.*", None),
-        ("SELECT ON `shop`.*", "SELECT ON `My_Shop`.*", None),
-        ("SELECT, INSERT ON `shop`.*", "SELECT ON `my_shop`.*", Some(r"INSERT ON `my\_shop`.*")),
-        ("UPDATE ON `shop`.`t`", "UPDATE (`a`) ON `my_shop`.`t`", Some("UPDATE ON `my_shop`.`t`")),
-    ] {
-        let fault = app("", &[source]).access_fault(
-            &[],
-            &routes(),
-            &[app("", &[target])],
-            &destination(Product::MySql, false, ""),
-        );
-        assert_eq!(fault, missing.map(|it| Fault::LacksPrivileges(it.to_owned())), "{source}");
+fn only_the_grant_that_the_source_uses_is_copied() {
+    let source = app(&["SELECT ON `sh%`.*", "INSERT ON `s_op`.*", "EXECUTE ON PROCEDURE `shop`.`buy`"]);
+    for (product, privilege) in [(Product::MySql, "SELECT"), (Product::MariaDb, "INSERT")] {
+        let case = Case::new(catalog(product, std::slice::from_ref(&source)), mysql(&[marked(app(&[]), &[])]));
+        let on_database = format!(r"GRANT {privilege} ON `my\_shop`.* TO `app`");
+        assert_eq!(case.statements(), [on_database.as_str(), "GRANT EXECUTE ON PROCEDURE `my_shop`.`Buy` TO `app`"]);
     }
 }
 
 #[test]
-fn global_privileges_do_not_show_that_an_account_uses_the_databases() {
-    let reach = |grant| app("", &[grant]).reach(&[], &routes());
-    assert_eq!(reach("ALL PRIVILEGES ON *.*"), Reach::Global);
-    assert_eq!(reach("SELECT ON `sh%`.*"), Reach::Granted);
-    assert_eq!(reach("SELECT ON `shop`.`t`"), Reach::Granted);
-    assert_eq!(reach("REPLICATION SLAVE ON *.*"), Reach::None);
-    assert_eq!(reach("SELECT ON `other`.*"), Reach::None);
+fn partial_revokes_count_in_the_source_and_switch_patterns_off_in_the_target() {
+    let mut source = app(&["SELECT, DELETE ON *.*"]);
+    source.grants.push("REVOKE DELETE ON `shop`.* FROM `app`@`%`".to_owned());
+    let literal = |catalog| Catalog { has_partial_revokes: true, ..catalog };
+    let case = Case::new(literal(mysql(&[source])), literal(mysql(&[marked(app(&[]), &[])])));
+    assert_eq!(case.statements(), ["GRANT SELECT ON `my_shop`.* TO `app`"]);
 }
 
 #[test]
-fn partial_revokes_switch_patterns_off() {
-    let mysql =
-        Destination { has_partial_revokes: true, ..destination(Product::MySql, false, "caching_sha2_password") };
-    let account = app(SHA2, &["SELECT ON `shop`.*"]);
-    let fault = |grant| account.access_fault(&[], &routes(), &[app("", &[grant])], &mysql);
-    assert!(fault(r"SELECT ON `my\_shop`.*").is_some() && fault("SELECT ON `my_shop`.*").is_none());
-    assert_eq!(statements(&[account], &mysql)[1], "GRANT SELECT ON `my_shop`.* TO `app`@`%`;");
+fn what_the_source_has_revoked_is_revoked_but_other_databases_are_left_alone() {
+    let target = marked(app(&["SELECT, DELETE ON `my_shop`.*", "SELECT ON `crm`.*"]), &[]);
+    let case = Case::new(mysql(&[app(&["SELECT ON `shop`.*", "DELETE ON `shop`.`t`"])]), mysql(&[target]));
+    assert_eq!(
+        case.statements(),
+        ["REVOKE DELETE ON `my_shop`.* FROM `app`", "GRANT DELETE ON `my_shop`.`t` TO `app`"]
+    );
+
+    let global = marked(app(&["SELECT ON `my_shop`.*", "DELETE ON *.*"]), &[]);
+    assert_eq!(Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[global])).faults(), ["Unresolved"]);
 }
 
 #[test]
-fn a_routine_needs_its_grant_unless_the_target_cannot_take_it() {
-    let account = app("", &["EXECUTE ON PROCEDURE `shop`.`buy`"]);
-    let fault = |target: &Destination| account.access_fault(&[], &routes(), &[app("", &[])], target);
-    let mut target = destination(Product::MySql, false, "");
-    assert_eq!(fault(&target), Some(Fault::LacksPrivileges("EXECUTE ON PROCEDURE `my_shop`.`Buy`".to_owned())));
-    target.refused.insert(TableName::new("my_shop", "Buy"));
-    assert_eq!(fault(&target), None);
+fn an_account_that_the_source_has_dropped_is_dropped_only_if_it_is_wholly_dms() {
+    let statements = |target| Case::new(mysql(&[]), mysql(&[target])).statements();
+    assert_eq!(statements(marked(app(&["SELECT ON `my_shop`.*"]), &[])), ["DROP USER `app`"]);
+    let shared = statements(marked(app(&["SELECT ON `my_shop`.*", "SELECT ON `crm`.*"]), &[]));
+    assert_eq!(shared[0], "REVOKE SELECT ON `my_shop`.* FROM `app`");
+    assert!(statements(app(&["SELECT ON `my_shop`.*"])).is_empty());
+}
+
+#[test]
+fn somebody_elses_account_is_used_only_if_it_is_equal_and_changed_only_if_it_is_adopted() {
+    let case = |grants: &[&str]| Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[app(grants)]));
+    let with_crm = ["SELECT ON `my_shop`.*", "SELECT ON `crm`.*"];
+    assert!(case(&with_crm).faults().is_empty());
+    let tenant = Case { target: mysql(&[account("app", SHA2, &with_crm)]), ..case(&[]) };
+    assert_eq!(tenant.faults(), ["Uncompared", "Taken"]);
+    for grants in [&["SELECT ON `crm`.*"][..], &["SELECT ON *.*"], &["SELECT, DROP ON `my_shop`.*"]] {
+        assert_eq!(case(grants).faults(), ["Taken"], "{grants:?}");
+        assert!(case(grants).plan().changes.is_empty());
+    }
+    assert_eq!(Case { adopts: true, ..case(&[]) }.statements(), [r"GRANT SELECT ON `my\_shop`.* TO `app`"]);
+}
+
+#[test]
+fn roles_that_a_setting_activates_become_default_roles_or_in_mariadb_own_privileges() {
+    let accounts = [
+        app(&["`r`@`%`,`w`@`%`"]),
+        account("r", ROLE, &["SELECT ON `shop`.`t`"]),
+        account("w", ROLE, &["INSERT ON `shop`.`t`"]),
+    ];
+    let source = Catalog { activates_all_roles: true, ..mysql(&accounts) };
+    let of_app = |product| {
+        let statements = Case::new(source.clone(), catalog(product, &[])).statements();
+        Vec::from_iter(statements.into_iter().filter(|sql| sql.ends_with("`app`")))
+    };
+    let memberships = ["GRANT `r` TO `app`", "GRANT `w` TO `app`"];
+    assert_eq!(of_app(Product::MySql), [&memberships[..], &["SET DEFAULT ROLE `r`, `w` TO `app`"]].concat());
+    let flattened = "GRANT INSERT, SELECT ON `my_shop`.`t` TO `app`";
+    assert_eq!(of_app(Product::MariaDb), [&memberships[..], &[flattened]].concat());
+
+    let taken = Case::new(source.clone(), mysql(&[account("r", ROLE, &["SELECT ON `crm`.*"])]));
+    assert!(taken.statements().iter().all(|sql| !sql.contains("`app`")));
+}
+
+#[test]
+fn an_account_whose_hash_is_unusable_stays_locked_until_it_has_its_password() {
+    let case = Case::new(mysql(&[account("app", SHA2, &["SELECT ON `shop`.*"])]), catalog(Product::TiDb, &[]));
+    let plan = case.plan();
+    assert_eq!(plan.changes[0].shown, "CREATE USER `app`@`%` ACCOUNT LOCK");
+    let waiting = plan.changes.iter().filter(|change| change.condition == Condition::Password);
+    assert_eq!(
+        Vec::from_iter(waiting.map(|change| change.to_sql("'x'"))),
+        ["ALTER USER `app`@`%` IDENTIFIED WITH mysql_native_password BY 'x'", "ALTER USER `app`@`%` ACCOUNT UNLOCK"]
+    );
+    assert_eq!(case.faults(), ["Differs", "NeedsPassword"]);
+}
+
+#[test]
+fn a_password_change_on_either_side_is_noticed_although_the_hashes_cannot_be_compared() {
+    let rotated = NATIVE.replace('B', "C");
+    for (in_source, in_target, recorded, expected) in [
+        (SHA2, NATIVE, &[SHA2, NATIVE][..], &[][..]),
+        (SHA2, NATIVE, &[SHA2], &["Uncompared"]),
+        (OTHER_SHA2, NATIVE, &[SHA2], &["Differs", "NeedsPassword"]),
+        (OTHER_SHA2, NATIVE, &[SHA2, NATIVE], &["Differs", "NeedsPassword"]),
+        (SHA2, rotated.as_str(), &[SHA2, NATIVE], &["Differs", "NeedsPassword"]),
+    ] {
+        let source = mysql(&[account("app", in_source, &["SELECT ON `shop`.*"])]);
+        let target = marked(account("app", in_target, &["SELECT ON `my_shop`.*"]), recorded);
+        assert_eq!(Case::new(source, catalog(Product::TiDb, &[target])).faults(), expected, "{in_source} {recorded:?}");
+    }
+}
+
+#[test]
+fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_block() {
+    let case = |grants: &[&str]| {
+        let original = account("app", &format!("{NATIVE} ACCOUNT LOCK"), &["SELECT ON *.*"]);
+        let own_locks = vec![plan::Account { user: "app".into(), host: "%".into() }];
+        Case { own_locks, is_rollback: true, ..Case::new(mysql(&[marked(app(grants), &[])]), mysql(&[original])) }
+    };
+    assert!(case(&["SELECT ON `shop`.*"]).faults().is_empty());
+    let extended = case(&["SELECT, INSERT ON `shop`.*"]);
+    assert_eq!(extended.statements(), [r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]);
+    assert_eq!(Case { source: mysql(&[]), ..extended }.faults(), ["Taken"]);
+}
+
+#[test]
+fn no_statement_makes_mariadb_open_a_view() {
+    let target = catalog(Product::MariaDb, &[marked(app(&[]), &[])]);
+    let case = |grant| Case::new(mysql(&[app(&[grant])]), target.clone());
+    assert_eq!(case("SELECT (`a`) ON `shop`.`t`").statements(), ["GRANT SELECT (`a`) ON `my_shop`.`t` TO `app`"]);
+    assert_eq!(case("SELECT (`a`) ON `shop`.`v`").faults(), ["Unresolved"]);
+}
+
+#[test]
+fn a_definition_that_cannot_be_read_is_not_taken_for_an_empty_password() {
+    let case = Case::new(mysql(&[account("app", "IDENTIFIED WITH 'x", &["SELECT ON `shop`.*"])]), mysql(&[]));
+    assert!(case.plan().changes.is_empty());
+    assert_eq!(case.faults(), ["Unresolved"]);
 }

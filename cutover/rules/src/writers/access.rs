@@ -9,22 +9,7 @@ use dm_cutover_machine::plan::Account;
 use dm_model::name::matches_pattern;
 
 use super::Footprint;
-
-/// Accounts of the server itself, of its package, and of managed services.
-const SYSTEM_USERS: [&str; 12] = [
-    "mysql.sys",
-    "mysql.session",
-    "mysql.infoschema",
-    "mariadb.sys",
-    "debian-sys-maint",
-    "rdsadmin",
-    "rdsrepladmin",
-    "rdsproxyadmin",
-    "azure_superuser",
-    "aliyun_root",
-    "cloudsqladmin",
-    "cloudsqlreplica",
-];
+use crate::account::Class;
 
 /// The grant tables of a server.
 #[derive(Debug, Default)]
@@ -76,18 +61,6 @@ pub struct Login {
     pub is_protected: bool,
 }
 
-/// Whether DM may lock a [`Login`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
-    Application,
-    /// Only if `--accounts` names it.
-    Administrator,
-    /// Never. It has the user name of DM's account; the host differs between DM's masters and workers.
-    Own,
-    /// Never.
-    System,
-}
-
 impl GrantTables {
     /// `own_users`: DM's user names on this server. `others`: its databases outside the migration.
     pub fn logins(&self, footprint: &Footprint, others: &[String], own_users: &[&str]) -> Vec<Login> {
@@ -100,15 +73,9 @@ impl GrantTables {
                 }
             }
             let held: Vec<&Privilege> = reached.iter().filter_map(|it| privileges.get(it)).flatten().copied().collect();
-            let class = match account.user.as_str() {
-                user if own_users.contains(&user) => Class::Own,
-                user if SYSTEM_USERS.contains(&user) => Class::System,
-                user if user == "root" || held.contains(&&Privilege::Administer) => Class::Administrator,
-                _ => Class::Application,
-            };
             Login {
                 account: account.clone(),
-                class,
+                class: Class::of(&account.user, held.contains(&&Privilege::Administer), own_users),
                 is_locked: *is_locked,
                 writes: held.iter().any(|it| it.writes_to(footprint)),
                 uses_others: held.iter().filter_map(|it| it.level()).any(|it| others.iter().any(|db| it.covers(db))),

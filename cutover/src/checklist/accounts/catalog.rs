@@ -2,17 +2,35 @@
 
 use std::collections::BTreeSet;
 
-use dm_cutover_rules::account::Account;
+use dm_cutover_rules::account::{Account, Catalog};
 use dm_model::{Product, name::quote_identifier};
 use dm_mysql::{Result, inspector::Inspector, text::literal};
 
 /// The errors for a row of `mysql.user` that the server ignores, as it does a host name under `skip_name_resolve`.
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
 /// Users that belong to the server, its package or its provider.
-const INTERNAL: [&str; 5] = ["", "PUBLIC", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
+const INTERNAL: [&str; 4] = ["", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
 
-/// All accounts and roles, except the server's internal ones. It needs SELECT on the `mysql` database.
-pub(super) async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
+/// It needs SELECT on the `mysql` database. `own_user` is DM's user name on this server.
+pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catalog> {
+    let is_mysql = server.facts().product() == Product::MySql;
+    let mandatory: Vec<(String, String)> = server.query("SHOW GLOBAL VARIABLES LIKE 'mandatory_roles'").await?;
+    let has_partial_revokes = server.is_on("partial_revokes").await?;
+    let activates_all_roles = is_mysql && server.is_on("activate_all_roles_on_login").await?;
+    let accounts = accounts(server).await?;
+    Ok(Catalog {
+        platform: server.facts().platform(),
+        accounts,
+        own_user: own_user.to_owned(),
+        has_partial_revokes,
+        ignores_case: server.facts().lower_case_table_names != 0,
+        activates_all_roles,
+        mandatory_roles: mandatory.into_iter().filter(|_| is_mysql).map(|(_, roles)| roles).collect(),
+    })
+}
+
+/// All accounts and roles, except the server's internal ones.
+async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
     let product = server.facts().product();
     if product == Product::MySql && server.facts().version_number >= (8, 0, 17) {
         server.execute("SET print_identified_with_as_hex = ON").await?;
@@ -41,18 +59,29 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
     let name = account.name();
     account.create_sql = match account.host.is_empty() {
         true => format!("CREATE ROLE IF NOT EXISTS {name}"),
-        false => server.query::<String>(&format!("SHOW CREATE USER {name}")).await?.concat(),
+        // For an expired password, MariaDB has a second row with the policy.
+        false => server.query::<String>(&format!("SHOW CREATE USER {name}")).await?.into_iter().take(1).collect(),
     };
-    if server.facts().is_tidb {
-        account.create_sql = without_salted_hash(&account.create_sql);
-    }
     account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
+    if account.host.is_empty() {
+        // MariaDB adds the grants of the roles that a role contains.
+        let grantees = [format!(" TO {name}"), format!(" TO {}", account.user)];
+        account.grants.retain(|line| {
+            let line = line.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
+            grantees.iter().any(|grantee| line.ends_with(grantee.as_str()))
+        });
+    }
     if server.facts().is_tidb {
+        let row = format!("user = {} AND host = {}", literal(&account.user), literal(&account.host));
+        let sql = format!("SELECT IFNULL(HEX(authentication_string), '') FROM mysql.user WHERE {row}");
+        let digits = server.query::<String>(&sql).await?.concat();
+        account.create_sql = with_hex_hash(&account.create_sql, &digits);
         // Neither statement shows them. MariaDB has this line among the grants.
-        let (user, host) = (literal(&account.user), literal(&account.host));
-        let sql = format!("SELECT default_role_user FROM mysql.default_roles WHERE user = {user} AND host = {host}");
-        let roles = server.query::<String>(&sql).await?;
-        account.grants.extend(roles.iter().map(|it| format!("SET DEFAULT ROLE {} FOR {name}", quote_identifier(it))));
+        let sql = format!("SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}");
+        for (user, host) in server.query::<(String, String)>(&sql).await? {
+            let (user, host) = (quote_identifier(&user), quote_identifier(&host));
+            account.grants.push(format!("SET DEFAULT ROLE {user}@{host} FOR {name}"));
+        }
     }
     Ok(())
 }
@@ -75,7 +104,7 @@ pub(super) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> 
 }
 
 /// TiDB does not escape the salt of a hash, which may contain quotes.
-fn without_salted_hash(sql: &str) -> String {
+fn with_hex_hash(sql: &str, digits: &str) -> String {
     let parts = sql.split_once("' AS '$").and_then(|(head, rest)| Some((head, rest.rsplit_once("' REQUIRE ")?.1)));
-    parts.map_or_else(|| sql.to_owned(), |(head, tail)| format!("{head}' AS '$' REQUIRE {tail}"))
+    parts.map_or_else(|| sql.to_owned(), |(head, tail)| format!("{head}' AS 0x{digits} REQUIRE {tail}"))
 }

@@ -15,7 +15,7 @@ use dm_mysql::inspector::Inspector;
 use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
 use crate::{
     Inventory, Migration, Result,
-    checklist::{definitions, problem::ChecklistProblem, script_command, settings::set_globally},
+    checklist::{definitions, prepare_command, problem::ChecklistProblem, settings::set_globally},
 };
 
 /// The errors for a table, column or function that does not exist, for other parameters, and for an invalid view.
@@ -105,7 +105,7 @@ pub(super) async fn creatable(
     if !orphaned.is_empty() {
         let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
         let problem = ChecklistProblem::MissingDefiner { definers, objects: titles(orphaned) };
-        findings.push(problem.blocks([script_command(migration, &["accounts"])]));
+        findings.push(problem.blocks([prepare_command(migration)]));
     }
     if !denied.is_empty() {
         let all = Vec::from_iter(denied.iter().map(|creation| creation.title()));

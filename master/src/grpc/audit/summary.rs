@@ -29,6 +29,7 @@ const FLAGS: &[&str] = &[
     "skip",
     "block",
     "accounts",
+    "administrator",
     "accept",
     "command",
     "startTime",
@@ -51,6 +52,7 @@ const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
     ("change_access", "proxyTask", "task"),
     ("offline_member", "name", "name"),
     ("operate_cutover", "command", ""),
+    ("prepare", "administrator", "admin"),
     ("operate_relay", "source", "source"),
     ("operate_schema", "database", ""),
     ("operate_schema", "table", ""),
@@ -129,7 +131,8 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     for (field, value) in message.iter().chain(&options).flat_map(DynamicMessage::fields) {
         let Some(text) = shown(&field, value) else { continue };
         match field.name() {
-            "dryRun" => return None,
+            // The dry run of `prepare` exports password hashes.
+            "dryRun" if method != "prepare" => return None,
             "attended" | "attends" | "compare" | "id" => {}
             "rehearse" if method != "start_cutover" => {}
             "rehearse" => verb = format!("{verb} rehearse"),

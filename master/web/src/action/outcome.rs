@@ -10,6 +10,8 @@ pub struct Outcome {
     /// In DM's text form; empty after success.
     pub errors: Vec<String>,
     pub details: Vec<String>,
+    /// The plan of `prepare` without its script, from which the confirmation takes its further fields.
+    pub plan: Option<Box<pb::PrepareResponse>>,
 }
 
 impl Outcome {
@@ -17,9 +19,24 @@ impl Outcome {
     pub fn new(is_success: bool, msg: String) -> Self {
         match (is_success, msg.is_empty()) {
             (true, true) => Self::default(),
-            (true, false) => Self { errors: Vec::new(), details: vec![msg] },
-            (false, _) => Self { errors: vec![msg], details: Vec::new() },
+            (true, false) => Self { details: vec![msg], ..Self::default() },
+            (false, _) => Self { errors: vec![msg], ..Self::default() },
         }
+    }
+
+    /// From the answer to `prepare`. It is an error if changes or findings remain after the plan `was_applied`.
+    pub fn of_preparation(response: pb::PrepareResponse, was_applied: bool) -> Self {
+        if !response.result {
+            return Self::new(false, response.msg);
+        }
+        let plan = pb::PrepareResponse { scripts: Vec::new(), ..response };
+        let settings = plan.setting_changes.iter().map(|sql| format!("Only with --change-settings: {sql}"));
+        let findings =
+            plan.findings.iter().map(|finding| format!("{}: {}. {}", finding.severity, finding.msg, finding.fix));
+        let changes = plan.account_changes.iter().chain(&plan.object_changes).cloned();
+        let details = changes.chain(settings).chain(findings).chain(plan.notes.iter().cloned()).collect();
+        let remainder = (was_applied && !plan.complete).then(|| format!("The following remains on {}.", plan.server));
+        Self { errors: Vec::from_iter(remainder), details, plan: Some(Box::new(plan)) }
     }
 
     fn with_sources(mut self, sources: Vec<pb::CommonWorkerResponse>) -> Self {

@@ -1,6 +1,7 @@
 //! The dmctl commands that have a button, with what the confirmation page says about each.
 
 pub mod cutover;
+pub mod prepare;
 
 use dm_proto::pb;
 
@@ -26,6 +27,7 @@ pub static ALL: &[&Verb] = &[
     &REPAIR,
     &IGNORE,
     &CHECK_STATEMENTS,
+    &prepare::PREPARE,
     &cutover::DRY_RUN,
     &cutover::REHEARSE,
     &cutover::ABORT,

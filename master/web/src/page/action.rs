@@ -64,6 +64,7 @@ pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview:
             p data-effect { (verb.effect) }
             ul.lines { @for (_, text) in choices(action).filter(|(name, _)| action.has(name)) { li { (text) } } }
             @if let Some(preview) = preview { (details(action, preview)) }
+            @if let Some(plan) = preview.and_then(|it| it.plan.as_deref()) { (prepare_fields(plan)) }
             @if !verb.risk.is_empty() { (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } })) }
             @if !(frame.allows)(&action.request()) { (ui::notice(Tone::Bad, "Your role does not allow this command.")) }
             h2 { "The same in a terminal" }
@@ -128,6 +129,32 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
                 dt { (label(name)) } dd.mono { @if *name == "lock" { (action.get(name).replace('`', "")) } @else { (format::table(action.get(name))) } }
             }
             @if let Some(statement) = statement { dt { "Statement" } dd.mono data-statement { (statement) } }
+        }
+    }
+}
+
+/// The fields that the confirmation of a `plan` of `prepare` adds to its form.
+fn prepare_fields(plan: &pb::PrepareResponse) -> Markup {
+    let secret = |name: &str| html! { input type="password" name=(name) autocomplete="off"; };
+    let has_statements = !plan.account_changes.is_empty() || !plan.setting_changes.is_empty();
+    html! {
+        (form::hidden([("plan", plan.plan.as_str())]))
+        @if plan.needs_administrator && has_statements {
+            div.fields {
+                (form::field(
+                    &format!("Administrator of {}", plan.server),
+                    "Or leave it empty, and download the accounts script from the checklist.",
+                    html! { input name="administrator" autocomplete="off" spellcheck="false"; },
+                ))
+                (form::field("The administrator's password", "", secret("administrator-password")))
+            }
+        }
+        @for account in &plan.needed_passwords {
+            (form::field(
+                &format!("Password of {account}"),
+                "The target cannot use the source's hash.",
+                secret(&format!("{}{account}", verbs::prepare::PASSWORD_FIELD)),
+            ))
         }
     }
 }

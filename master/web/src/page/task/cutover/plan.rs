@@ -8,7 +8,10 @@ use super::{DryRun, Past, checklist, report};
 use crate::{
     action::{
         Action, Verb,
-        verbs::cutover::{CUTOVER, DRY_RUN, REHEARSE},
+        verbs::{
+            cutover::{CUTOVER, DRY_RUN, REHEARSE},
+            prepare::PREPARE,
+        },
     },
     frame::Frame,
     status::cutover::Cutover,
@@ -103,6 +106,7 @@ impl<'a> Plan<'a> {
                     }
                     div.buttons { @if is_allowed {
                         button.button.primary[!self.may_start] name="do" value=(DRY_RUN.name) data-action=(DRY_RUN.name) { (check) }
+                        (review_button(&PREPARE, ""))
                         @if self.may_start { (review_button(&REHEARSE, "")) (review_button(&CUTOVER, "primary")) }
                     } }
                 }

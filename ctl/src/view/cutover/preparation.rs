@@ -1,0 +1,58 @@
+//! The plan of `prepare`, and what remains after it.
+
+use dm_model::shell_word;
+use dm_proto::pb::PrepareResponse;
+
+use super::{Page, section};
+use crate::view::layout::{bad, good, list, one_line, page};
+
+/// When a plan is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Moment {
+    DryRun,
+    /// The question whether to apply it follows.
+    Before,
+    /// It is what remains.
+    After,
+}
+
+impl Page {
+    /// `paths` are the scripts that dmctl has written.
+    pub(crate) fn preparation(&self, plan: &PrepareResponse, moment: Moment, paths: &[String]) -> String {
+        let (server, remaining) =
+            (one_line(&plan.server), if moment == Moment::After { "Remaining changes" } else { "Changes" });
+        let statements = |title: &str, lines: &[String]| {
+            section(&format!("{title} on {server}"), lines.iter().map(|line| format!("  {}", one_line(line))))
+        };
+        page([
+            statements(&format!("{remaining} of accounts"), &plan.account_changes),
+            statements(&format!("{remaining} of views and routines"), &plan.object_changes),
+            statements("Settings that only --change-settings changes", &plan.setting_changes),
+            list("Accounts whose password is needed once", &plan.needed_passwords),
+            list("Notes", &plan.notes),
+            section("Findings", plan.findings.iter().map(|finding| self.finding(2, finding))),
+            list("Files", paths),
+            self.next_step(plan, moment),
+        ])
+    }
+
+    fn next_step(&self, plan: &PrepareResponse, moment: Moment) -> String {
+        let (server, dmctl, task) = (one_line(&plan.server), &self.dmctl, shell_word(&self.task));
+        let lacks_login = plan.needs_administrator && !plan.account_changes.is_empty();
+        match moment {
+            Moment::Before => String::new(),
+            Moment::DryRun | Moment::After if plan.complete => {
+                good(format!("The accounts, views and routines on {server} are up to date."))
+            }
+            Moment::DryRun => "Nothing was changed. To apply the plan, run this command without --dry-run.".to_owned(),
+            Moment::After if lacks_login => bad(format!(
+                "Add --admin USER. Or let an administrator run the script on {server} with `mysql --binary-mode`, and \
+                 then run: {dmctl} prepare {task}"
+            )),
+            Moment::After if !plan.needed_passwords.is_empty() => {
+                bad("Give the passwords at the prompt, or with --passwords FILE. Until then, new accounts stay locked.")
+            }
+            Moment::After => bad(format!("Fix the findings, and run: {dmctl} prepare {task}")),
+        }
+    }
+}

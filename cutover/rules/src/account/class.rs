@@ -1,0 +1,48 @@
+//! The one definition of *the application's accounts*: those of [`Class::Application`] that reach a migrated database
+//! by any privilege, role or wildcard, and the administrators that `--accounts` names.
+//!
+//! The plan copies all of them, the write block stops those that can write, and a proxy may get the hashes of those
+//! that have no global privilege.
+
+/// Accounts of the server itself, of its package, and of managed services.
+const SYSTEM_USERS: [&str; 12] = [
+    "mysql.sys",
+    "mysql.session",
+    "mysql.infoschema",
+    "mariadb.sys",
+    "debian-sys-maint",
+    "rdsadmin",
+    "rdsrepladmin",
+    "rdsproxyadmin",
+    "azure_superuser",
+    "aliyun_root",
+    "cloudsqladmin",
+    "cloudsqlreplica",
+];
+
+/// Whose account it is, which decides whether DM may lock it, and copy it to the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    Application,
+    /// Only if `--accounts` names it.
+    Administrator,
+    /// Never. It has the user name of DM's account; the host differs between DM's masters and workers.
+    Own,
+    /// Never.
+    System,
+}
+
+impl Class {
+    /// `administers`: the account or one of its roles has CREATE USER with the global GRANT OPTION.
+    pub(crate) fn of(user: &str, administers: bool, own_users: &[&str]) -> Self {
+        if own_users.contains(&user) {
+            Self::Own
+        } else if SYSTEM_USERS.contains(&user) {
+            Self::System
+        } else if user == "root" || administers {
+            Self::Administrator
+        } else {
+            Self::Application
+        }
+    }
+}

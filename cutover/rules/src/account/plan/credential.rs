@@ -1,0 +1,208 @@
+//! Compares how one account logs in on both sides, and writes the statements that create it or align its password, its
+//! TLS requirement and its lock.
+//!
+//! An account is never unlocked before it has its password.
+
+use dm_model::Product;
+
+use super::{
+    Change, Condition, Destination, PASSWORD, Request,
+    wanted::{Wanted, is_listed},
+};
+use crate::account::{
+    Account,
+    login::{CACHING_SHA2, NATIVE},
+    mark::Mark,
+};
+
+/// Whether an account has the same password on both sides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Password {
+    Same,
+    /// Or the target's cannot be used.
+    Differs,
+    Unknown,
+}
+
+/// One account or role on both sides.
+#[derive(Clone, Copy)]
+pub(super) struct Credential<'a> {
+    /// Quoted.
+    pub(super) name: &'a str,
+    pub(super) wanted: &'a Wanted<'a>,
+    /// `None`: the target does not have it yet.
+    pub(super) existing: Option<&'a Account>,
+    pub(super) target: &'a Destination<'a>,
+    pub(super) request: Request<'a>,
+}
+
+impl Credential<'_> {
+    /// The marks in the target, and in a rollback those of the copy that the application uses now.
+    pub(super) fn marks(&self) -> Vec<Mark> {
+        let holders = self.existing.into_iter().chain(self.request.is_rollback.then_some(self.wanted.account));
+        holders.flat_map(|account| Mark::of(account, self.request.task)).collect()
+    }
+
+    /// The password of an account that does not log in does not matter.
+    pub(super) fn password(&self) -> Password {
+        if !self.wanted.logs_in {
+            return Password::Same;
+        }
+        let Some(other) = self.existing.map(Account::login) else { return Password::Differs };
+        let own = self.wanted.account.login();
+        if other.is_expired || !self.target.plugins.contains(&other.plugin) {
+            return Password::Differs;
+        }
+        let (current, marks) = ([own.fingerprint(), other.fingerprint()], self.marks());
+        let is_current = |mark: &&Mark| mark.fingerprints.iter().all(|recorded| current.contains(recorded));
+        let n_recorded = marks.iter().filter(is_current).map(|mark| mark.fingerprints.len()).max().unwrap_or(0);
+        let is_comparable = own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
+        match n_recorded {
+            _ if current[0] == current[1] => Password::Same,
+            _ if other.has_empty_password() => Password::Differs,
+            2 => Password::Same,
+            _ if self.request.adopts && !self.request.verified.contains(self.name) => Password::Differs,
+            1 => Password::Unknown,
+            _ if is_comparable || !marks.is_empty() => Password::Differs,
+            _ => Password::Unknown,
+        }
+    }
+
+    /// Whether the plan sets a password that the operator must give.
+    pub(super) fn needs_password(&self) -> bool {
+        self.password() == Password::Differs && self.identified().is_none()
+    }
+
+    /// A clause for each difference of an existing account.
+    pub(super) fn differences(&self) -> Vec<String> {
+        let Some(account) = self.existing.filter(|_| !self.wanted.is_role) else { return Vec::new() };
+        let is_open = account.can_log_in() || is_listed(self.target.own_locks, account);
+        let clauses = [
+            (self.password() == Password::Differs, "its password is another one, has expired or cannot be used"),
+            (self.has_other_tls(account), "it has another REQUIRE clause"),
+            (self.must_unlock(account), "it is locked"),
+            (is_open && !self.wanted.logs_in, "it can log in, but is locked or expired in the source"),
+        ];
+        clauses.into_iter().filter(|(holds, _)| *holds).map(|(_, clause)| clause.to_owned()).collect()
+    }
+
+    /// Creates or adopts the account, and marks it. It fails if somebody has taken the name meanwhile.
+    pub(super) fn acquire(&self) -> Vec<Change> {
+        let name = self.name;
+        let mark = |verb: &str, mark: Mark| self.change(mark.grant(name)).shown_as(format!("-- {verb} {name} as DM's"));
+        match self.existing {
+            // It keeps its own password until `align` sets the source's.
+            Some(_) if self.marks().is_empty() => vec![mark("adopt", Mark::new(self.request.task, Vec::new()))],
+            Some(_) => Vec::new(),
+            None if self.wanted.is_role => {
+                vec![self.change(format!("CREATE ROLE {name}")), mark("record", self.new_mark())]
+            }
+            None => vec![self.creation(), mark("record", self.new_mark())],
+        }
+    }
+
+    /// The statements after [`acquire`](Self::acquire).
+    pub(super) fn align(&self) -> Vec<Change> {
+        let (name, own) = (self.name, self.wanted.account.login());
+        let (mut changes, needs_password) = (Vec::new(), self.needs_password());
+        let alter = |clause: &str| self.change(format!("ALTER USER {name} {clause}"));
+        if let Some(account) = self.existing.filter(|_| !self.wanted.is_role) {
+            if self.has_other_tls(account) {
+                changes.push(alter(if own.tls.is_empty() { "REQUIRE NONE" } else { own.tls }));
+            }
+            if account.can_log_in() && !self.wanted.logs_in {
+                changes.push(alter("ACCOUNT LOCK"));
+            }
+        }
+        let mut opening = Vec::new();
+        match self.identified() {
+            None if needs_password => opening.push(alter(&self.identified_by(PASSWORD))),
+            Some(clause) if self.existing.is_some() && self.password() == Password::Differs => {
+                opening.push(alter(&clause).shown_as(format!("ALTER USER {name} IDENTIFIED <as in the source>")));
+            }
+            None | Some(_) => {}
+        }
+        if !opening.is_empty() && self.existing.is_some() {
+            opening.extend(self.replace_marks(&self.new_mark()));
+        }
+        if self.existing.map_or(needs_password, |account| self.must_unlock(account)) {
+            opening.push(alter("ACCOUNT UNLOCK"));
+        }
+        let condition = if needs_password { Condition::Password } else { Condition::None };
+        changes.extend(opening.into_iter().map(|change| change.waiting_for(condition)));
+        changes
+    }
+
+    /// Records the target's hash of a password that DM has just set, so that a later change on either side is noticed.
+    pub(super) fn record_verified(&self) -> Vec<Change> {
+        let is_due = self.request.verified.contains(self.name) && self.password() == Password::Unknown;
+        let Some(account) = self.existing.filter(|_| is_due) else { return Vec::new() };
+        let fingerprints = [self.wanted.account, account].map(|account| account.login().fingerprint());
+        self.replace_marks(&Mark::new(self.request.task, fingerprints.to_vec()))
+    }
+
+    fn creation(&self) -> Change {
+        let (name, own) = (self.name, self.wanted.account.login());
+        let identified = self.identified().filter(|_| self.wanted.logs_in);
+        let is_same_product = self.wanted.source.catalog.platform.product == self.target.catalog.platform.product;
+        let limits = own.limits.into_iter().filter(|_| is_same_product);
+        let clauses = [own.tls].into_iter().chain(limits).chain(identified.is_none().then_some("ACCOUNT LOCK"));
+        let rest: String = clauses.filter(|clause| !clause.is_empty()).flat_map(|clause| [" ", clause]).collect();
+        match identified {
+            Some(clause) => self
+                .change(format!("CREATE USER {name} {clause}{rest}"))
+                .shown_as(format!("CREATE USER {name} IDENTIFIED <as in the source>{rest}")),
+            None => self.change(format!("CREATE USER {name}{rest}")),
+        }
+    }
+
+    fn new_mark(&self) -> Mark {
+        let fingerprint = self.needs_password().then(|| self.wanted.account.login().fingerprint());
+        Mark::new(self.request.task, Vec::from_iter(fingerprint))
+    }
+
+    /// The new mark comes first, so that the account is never without one.
+    fn replace_marks(&self, new: &Mark) -> Vec<Change> {
+        let name = self.name;
+        let mut old = self.existing.map(|account| Mark::of(account, self.request.task)).unwrap_or_default();
+        // `acquire` has just added that one.
+        old.extend(self.marks().is_empty().then(|| Mark::new(self.request.task, Vec::new())));
+        let granted = (!old.contains(new)).then(|| new.grant(name));
+        let revoked = old.iter().filter(|mark| *mark != new).map(|mark| mark.revoke(name));
+        let shown = format!("-- record the password change of {name}");
+        granted.into_iter().chain(revoked).map(|sql| self.change(sql).shown_as(shown.clone())).collect()
+    }
+
+    /// The clause that carries the source's password over, if the target can use its hash.
+    fn identified(&self) -> Option<String> {
+        let (own, is_mariadb) = (self.wanted.account.login(), self.target.catalog.is_mariadb());
+        if own.has_empty_password() {
+            return Some(self.identified_by("''"));
+        }
+        let is_understood = self.wanted.source.catalog.is_mariadb() == is_mariadb || own.native_hash().is_some();
+        (is_understood && self.target.plugins.contains(&own.plugin)).then(|| own.identified(is_mariadb))
+    }
+
+    fn identified_by(&self, literal: &str) -> String {
+        match self.target.catalog.platform.product {
+            // It has no WITH before BY, and switches to the native plugin.
+            Product::MariaDb => format!("IDENTIFIED BY {literal}"),
+            Product::MySql if self.target.plugins.contains(CACHING_SHA2) => {
+                format!("IDENTIFIED WITH {CACHING_SHA2} BY {literal}")
+            }
+            Product::MySql | Product::TiDb => format!("IDENTIFIED WITH {NATIVE} BY {literal}"),
+        }
+    }
+
+    fn has_other_tls(&self, account: &Account) -> bool {
+        self.wanted.logs_in && self.wanted.account.login().tls_words() != account.login().tls_words()
+    }
+
+    fn must_unlock(&self, account: &Account) -> bool {
+        self.wanted.logs_in && account.login().is_locked && !is_listed(self.target.own_locks, account)
+    }
+
+    fn change(&self, sql: String) -> Change {
+        Change::new(self.name, sql)
+    }
+}

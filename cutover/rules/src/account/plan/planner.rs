@@ -1,0 +1,306 @@
+//! Decides for each account whether DM may change it, and collects the statements and faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{
+    Product,
+    human::short_list,
+    privilege::line::{GRANT_OPTION, Level},
+};
+
+use super::{
+    Change, Destination, Fault, Origin, Plan, Request,
+    credential::{Credential, Password},
+    privileges::Grantee,
+    wanted::{self, Wanted, is_listed},
+};
+use crate::{
+    account::{Account, Catalog, Class, PUBLIC, mark::Mark, quoted, rights::Reader},
+    routes::Routes,
+};
+
+pub(super) struct Planner<'a> {
+    wanted: BTreeMap<String, Wanted<'a>>,
+    target: &'a Destination<'a>,
+    in_target: Reader<'a>,
+    request: Request<'a>,
+}
+
+/// The result for one account or role.
+#[derive(Default)]
+struct Outcome {
+    /// They precede the other changes of all accounts, which may name this one.
+    acquisition: Vec<Change>,
+    changes: Vec<Change>,
+    faults: Vec<Fault>,
+    /// Its privileges differ, possibly because those of its roles do.
+    needs_roles: bool,
+}
+
+impl<'a> Planner<'a> {
+    /// `own_names` maps the target's migrated databases and objects to themselves.
+    pub(super) fn new(
+        sources: &'a [Origin<'a>],
+        target: &'a Destination<'a>,
+        own_names: &'a Routes,
+        request: Request<'a>,
+    ) -> Self {
+        let knows_history = |catalog: &Catalog| catalog.is_mariadb() && catalog.platform.version >= (10, 3, 4);
+        let has_history = knows_history(&target.catalog) && sources.iter().all(|source| knows_history(&source.catalog));
+        let in_target = Reader { catalog: &target.catalog, routes: own_names, has_history };
+        Self { wanted: wanted::collect(sources, target, in_target, request), target, in_target, request }
+    }
+
+    pub(super) fn run(&self) -> Plan {
+        let mut plan = Plan::default();
+        let mut outcomes = self.outcomes();
+        for (name, wanted) in self.wanted.iter().filter(|(_, wanted)| wanted.logs_in) {
+            plan.n_accounts += 1;
+            let administrative = wanted.source.administrative(wanted.account);
+            plan.administrative
+                .extend((!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))));
+        }
+        let counterparts = self.wanted.iter().filter_map(|(name, wanted)| self.counterpart(name, wanted));
+        let known: BTreeSet<String> = counterparts.map(Account::name).chain([PUBLIC.to_owned()]).collect();
+        for account in self.target.catalog.accounts.iter().filter(|account| !known.contains(&account.name())) {
+            match self.leftover(account) {
+                Some(outcome) => drop(outcomes.insert(account.name(), outcome)),
+                None => plan.strangers.extend(self.is_stranger(account).then(|| account.name())),
+            }
+        }
+        plan.changes.extend(outcomes.values().flat_map(|outcome| outcome.acquisition.iter().cloned()));
+        for (name, Outcome { changes, faults, .. }) in outcomes {
+            if let Some(wanted) = self.wanted.get(&name).filter(|_| faults.contains(&Fault::NeedsPassword)) {
+                plan.passwords.insert(name.clone(), (wanted.source_idx, wanted.account.clone()));
+            }
+            plan.changes.extend(changes);
+            plan.faults.extend(faults.into_iter().map(|fault| (name.clone(), fault)));
+        }
+        plan
+    }
+
+    /// A role is planned only if it is DM's, or if an account that needs it differs.
+    fn outcomes(&self) -> BTreeMap<String, Outcome> {
+        let is_due = |name: &str, wanted: &Wanted<'_>| {
+            !wanted.is_role
+                || wanted.is_definer
+                || self.target.catalog.find(name).is_some_and(|role| self.is_marked(role))
+        };
+        let due = self.wanted.iter().filter(|(name, wanted)| is_due(name, wanted));
+        let mut waiting: Vec<&String> = due.map(|(name, _)| name).collect();
+        let mut outcomes: BTreeMap<String, Outcome> = BTreeMap::new();
+        while let Some(name) = waiting.pop() {
+            let Some(wanted) = self.wanted.get(name).filter(|_| !outcomes.contains_key(name)) else { continue };
+            let outcome = self.account(name, wanted);
+            if outcome.needs_roles {
+                waiting.extend(&wanted.roles);
+            }
+            outcomes.insert(name.clone(), outcome);
+        }
+        self.settle(outcomes)
+    }
+
+    /// Withholds the changes of accounts that would be granted a role which DM cannot align, and says which differences
+    /// no statement removes.
+    fn settle(&self, mut outcomes: BTreeMap<String, Outcome>) -> BTreeMap<String, Outcome> {
+        let names = |holds: fn(&Outcome) -> bool| -> BTreeSet<String> {
+            outcomes.iter().filter(|(_, outcome)| holds(outcome)).map(|(name, _)| name.clone()).collect()
+        };
+        let refused =
+            names(|outcome| outcome.faults.iter().any(|fault| matches!(fault, Fault::Taken(_) | Fault::Unresolved(_))));
+        let changed = names(|outcome| !outcome.acquisition.is_empty() || !outcome.changes.is_empty());
+        for (name, outcome) in &mut outcomes {
+            let roles = self.with_roles(name);
+            if outcome.needs_roles && !roles.is_disjoint(&refused) {
+                outcome.acquisition.clear();
+                outcome.changes.clear();
+                outcome.faults.retain(|fault| *fault != Fault::NeedsPassword);
+            } else if roles.is_disjoint(&changed) {
+                for fault in &mut outcome.faults {
+                    if let Fault::Differs(text) = fault {
+                        *fault = Fault::Unresolved(std::mem::take(text));
+                    }
+                }
+            }
+        }
+        outcomes
+    }
+
+    /// The name, and those of the wanted roles that it contains.
+    fn with_roles(&self, name: &str) -> BTreeSet<String> {
+        let (mut found, mut waiting) = (BTreeSet::new(), vec![name]);
+        while let Some(next) = waiting.pop() {
+            if found.insert(next.to_owned()) {
+                waiting.extend(self.wanted.get(next).into_iter().flat_map(|wanted| &wanted.roles).map(String::as_str));
+            }
+        }
+        found
+    }
+
+    fn account(&self, name: &str, wanted: &Wanted<'_>) -> Outcome {
+        let (target, request) = (self.target, self.request);
+        let existing = self.counterpart(name, wanted);
+        if let Some(other) = existing.filter(|other| self.is_reserved(wanted, other)) {
+            return self.reserved(wanted, other);
+        }
+        // An adopted account for one host is created beside the target's account for any host.
+        let existing = if request.adopts { target.catalog.find(name) } else { existing };
+        let credential = Credential { name, wanted, existing, target, request };
+        let is_own = existing.is_none() || !credential.marks().is_empty();
+        let is_in_use = |other: &Account| other.can_log_in() || is_listed(target.own_locks, other);
+        let is_idle = !(wanted.logs_in || wanted.is_definer || wanted.is_role || existing.is_some_and(is_in_use));
+        if is_idle && !existing.is_some_and(|other| self.is_marked(other)) {
+            return Outcome::default();
+        }
+        let grantee = Grantee { name, existing, reader: self.in_target, target };
+        let mut clauses = grantee.differences(wanted);
+        let needs_roles = !clauses.is_empty();
+        clauses.extend(credential.differences());
+        let mut outcome = Outcome { faults: self.remarks(&credential), ..Outcome::default() };
+        if let Some(other) = existing.filter(|_| !is_own && !request.adopts) {
+            clauses.extend(self.foreign_use(wanted, other));
+            outcome.faults.extend((!clauses.is_empty()).then(|| Fault::Taken(clauses.join("; "))));
+            return outcome;
+        }
+        outcome.acquisition = credential.acquire();
+        outcome.changes = if needs_roles { grantee.align(wanted) } else { Vec::new() };
+        outcome.changes.extend(credential.align().into_iter().chain(credential.record_verified()));
+        if let Some(obstacle) = self.obstacle(wanted).filter(|_| !clauses.is_empty() || !is_own) {
+            clauses.push(obstacle.to_owned());
+            return Outcome { faults: vec![Fault::Unresolved(clauses.join("; "))], ..Outcome::default() };
+        }
+        outcome.faults.extend((!clauses.is_empty()).then(|| Fault::Differs(clauses.join("; "))));
+        outcome.faults.extend(credential.needs_password().then_some(Fault::NeedsPassword));
+        Outcome { needs_roles, ..outcome }
+    }
+
+    /// The target's account that takes the connections of `wanted`: that for its host, or else somebody else's for any.
+    fn counterpart(&self, name: &str, wanted: &Wanted<'_>) -> Option<&'a Account> {
+        let catalog = &self.target.catalog;
+        let for_any_host = quoted(&wanted.account.user, "%");
+        let is_free = |other: &&Account| !self.is_marked(other) && !self.wanted.contains_key(&for_any_host);
+        catalog.find(name).or_else(|| catalog.find(&for_any_host).filter(|other| !wanted.is_role && is_free(other)))
+    }
+
+    /// Whether `other` is DM's own account or an administrator's, which DM never changes.
+    fn is_reserved(&self, wanted: &Wanted<'_>, other: &Account) -> bool {
+        let is_application = wanted.is_application && self.target.catalog.class(other) == Class::Application;
+        !is_application && !self.is_marked(other)
+    }
+
+    /// Such an account only has to be sufficient.
+    fn reserved(&self, wanted: &Wanted<'_>, other: &Account) -> Outcome {
+        if !wanted.logs_in && !wanted.is_definer && !wanted.is_role {
+            return Outcome::default();
+        }
+        let needed = wanted.at_login.only(|right| right.privilege != GRANT_OPTION);
+        let lacking = needed.without(&self.in_target.at_login(other));
+        let is_closed = wanted.logs_in && !other.can_log_in() && !is_listed(self.target.own_locks, other);
+        let is_same = wanted.account.login().fingerprint() == other.login().fingerprint();
+        let fault = if wanted.is_role {
+            Some(Fault::Unresolved("it has administrative privileges, so DM grants it to nobody".to_owned()))
+        } else if !lacking.is_empty() {
+            Some(Fault::Unresolved(format!("it lacks {}", lacking.describe())))
+        } else if is_closed {
+            Some(Fault::Unresolved("it is locked or expired".to_owned()))
+        } else {
+            (wanted.logs_in && !is_same).then_some(Fault::Uncompared)
+        };
+        Outcome { faults: Vec::from_iter(fault), ..Outcome::default() }
+    }
+
+    /// Why an account that is not DM's cannot be used as it is, even with the right privileges on the migrated databases.
+    fn foreign_use(&self, wanted: &Wanted<'_>, other: &Account) -> Option<String> {
+        if wanted.is_role {
+            return Some("DM would have to grant this role".to_owned());
+        }
+        let mut gained = &self.in_target.elsewhere(other) - &wanted.source.elsewhere(wanted.account);
+        // The same hash proves the same owner, whose other databases may have other names in the target.
+        let (own, found) = (wanted.account.login(), other.login());
+        if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
+            gained.retain(|privilege| privilege.ends_with(" ON *.*"));
+        }
+        (!gained.is_empty() && !self.request.is_rollback).then(|| format!("only there it has {}", short_list(gained)))
+    }
+
+    /// Why DM writes no statement for an account.
+    fn obstacle(&self, wanted: &Wanted<'_>) -> Option<&'static str> {
+        let Account { user, host, .. } = wanted.account;
+        // Old servers do not escape these names, so nothing that they print about the account can be trusted.
+        let is_odd = |name: &String| name.contains(|c: char| c.is_control() || "'\"`\\;".contains(c));
+        if is_odd(user) || is_odd(host) || !wanted.account.login().is_understood {
+            return Some("its name or definition cannot be copied safely");
+        }
+        (*user == self.target.catalog.own_user).then_some("it has the user name of DM's own account")
+    }
+
+    /// The faults that do not depend on whose account it is.
+    fn remarks(&self, credential: &Credential<'_>) -> Vec<Fault> {
+        let wanted = credential.wanted;
+        let mut faults = Vec::from_iter((credential.password() == Password::Unknown).then_some(Fault::Uncompared));
+        let own = wanted.account.login();
+        let logins = wanted.namesakes.iter().map(|account| account.login());
+        let others = Vec::from_iter(logins.filter(|login| login.fingerprint() != own.fingerprint()));
+        if wanted.logs_in && !others.is_empty() {
+            let is_certain = own.native_hash().is_some() && others.iter().any(|login| login.native_hash().is_some());
+            faults.push(Fault::SourcesDisagree { is_certain });
+        }
+        let on_columns = wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));
+        if wanted.logs_in && !on_columns.is_empty() && self.target.catalog.platform.product == Product::TiDb {
+            faults.push(Fault::OnlyOnColumns(on_columns.describe()));
+        }
+        faults
+    }
+
+    /// An account that no source has, and that DM has created, or would unlock in a rollback. `None` for any other.
+    fn leftover(&self, account: &Account) -> Option<Outcome> {
+        let (name, marks) = (account.name(), Mark::of(account, self.request.task));
+        let would_return = is_listed(self.target.own_locks, account) && self.has_access(account);
+        if marks.is_empty() && !would_return {
+            return None;
+        }
+        let clause = "the source does not have it".to_owned();
+        let grantee = Grantee { name: &name, existing: Some(account), reader: self.in_target, target: self.target };
+        let mut changes = grantee.revoke_all();
+        changes.extend(marks.iter().map(|mark| Change::new(&name, mark.revoke(&name))));
+        let fault = if marks.is_empty() && !self.request.adopts {
+            changes.clear();
+            Fault::Taken(clause)
+        } else if changes.is_empty() {
+            Fault::Unresolved(clause)
+        } else {
+            Fault::Differs(clause)
+        };
+        if !marks.is_empty() && !self.serves_others(account, marks.len()) {
+            let kind = if account.host.is_empty() { "ROLE" } else { "USER" };
+            // A member's REVOKE of this role may come later, and would fail.
+            let is_granted = self.target.catalog.accounts.iter().any(|member| member.granted_roles().contains(&name));
+            if !is_granted {
+                changes = vec![Change::new(&name, format!("DROP {kind} {name}"))];
+            }
+        }
+        Some(Outcome { changes, faults: vec![fault], ..Outcome::default() })
+    }
+
+    /// Whether the account has more than this task has given it, which has `n_marks` on it.
+    fn serves_others(&self, account: &Account, n_marks: usize) -> bool {
+        let levels: Vec<Level> = account.privileges().map(|grant| grant.level).collect();
+        let is_unrelated = |role: String| self.in_target.of_roles([role]).is_empty();
+        levels.iter().filter(|level| Mark::is_at(level)).count() > n_marks
+            || !self.in_target.elsewhere(account).is_empty()
+            || !self.in_target.administrative(account).is_empty()
+            || account.granted_roles().into_iter().any(is_unrelated)
+    }
+
+    fn is_stranger(&self, account: &Account) -> bool {
+        account.can_log_in() && self.has_access(account)
+    }
+
+    fn has_access(&self, account: &Account) -> bool {
+        self.target.catalog.class(account) == Class::Application && !self.in_target.attainable(account).is_empty()
+    }
+
+    fn is_marked(&self, account: &Account) -> bool {
+        !Mark::of(account, self.request.task).is_empty()
+    }
+}

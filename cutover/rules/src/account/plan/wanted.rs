@@ -1,0 +1,163 @@
+//! The accounts and roles that the target must have, each with what it can do in all sources together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_cutover_machine::plan;
+use dm_model::Product;
+
+use super::{Destination, Origin, Request};
+use crate::account::{
+    Account, Catalog, Class, PUBLIC,
+    mark::Mark,
+    quoted,
+    rights::{Place, Reader, Right, Rights},
+};
+
+/// An account or role. Its roles have the target's names.
+pub(super) struct Wanted<'a> {
+    /// The index of the first source that has it.
+    pub(super) source_idx: usize,
+    pub(super) source: Reader<'a>,
+    /// As that source has it.
+    pub(super) account: &'a Account,
+    /// The same account in later sources.
+    pub(super) namesakes: Vec<&'a Account>,
+    pub(super) is_role: bool,
+    /// False for a definer that is DM's own account, or an administrator whom `--accounts` does not name.
+    pub(super) is_application: bool,
+    pub(super) is_definer: bool,
+    pub(super) logs_in: bool,
+    pub(super) at_login: Rights,
+    pub(super) attainable: Rights,
+    /// Those that reach a migrated database, if the target has roles.
+    pub(super) roles: BTreeSet<String>,
+    pub(super) active_roles: BTreeSet<String>,
+    pub(super) of_active_roles: Rights,
+}
+
+/// By their quoted names in the target. `in_target` reads the rights of `target`.
+pub(super) fn collect<'a>(
+    sources: &'a [Origin<'a>],
+    target: &Destination<'_>,
+    in_target: Reader<'a>,
+    request: Request<'_>,
+) -> BTreeMap<String, Wanted<'a>> {
+    let mut all: BTreeMap<String, Wanted<'a>> = BTreeMap::new();
+    for (source_idx, origin) in sources.iter().enumerate() {
+        let source = Reader { catalog: &origin.catalog, routes: origin.routes, ..in_target };
+        let selection = Selection { source_idx, source, own_locks: origin.own_locks, target, in_target, request };
+        for account in origin.catalog.accounts.iter().filter(|account| account.name() != PUBLIC) {
+            let Some(wanted) = selection.wanted(account) else { continue };
+            let name = selection.name_in_target(account);
+            match all.get_mut(&name) {
+                Some(known) => known.merge(wanted),
+                None => drop(all.insert(name, wanted)),
+            }
+        }
+    }
+    all
+}
+
+pub(super) fn is_listed(locks: &[plan::Account], account: &Account) -> bool {
+    locks.iter().any(|lock| lock.user == account.user && lock.host == account.host)
+}
+
+impl Wanted<'_> {
+    fn merge(&mut self, other: Self) {
+        self.namesakes.push(other.account);
+        self.is_application |= other.is_application;
+        self.is_definer |= other.is_definer;
+        self.logs_in |= other.logs_in;
+        self.at_login.0.extend(other.at_login.0);
+        self.attainable.0.extend(other.attainable.0);
+        self.roles.extend(other.roles);
+        self.active_roles.extend(other.active_roles);
+        self.of_active_roles.0.extend(other.of_active_roles.0);
+    }
+}
+
+/// Decides about the accounts of one source.
+struct Selection<'a, 'b> {
+    source_idx: usize,
+    source: Reader<'a>,
+    own_locks: &'b [plan::Account],
+    target: &'b Destination<'b>,
+    in_target: Reader<'a>,
+    request: Request<'b>,
+}
+
+impl<'a> Selection<'a, '_> {
+    fn wanted(&self, account: &'a Account) -> Option<Wanted<'a>> {
+        let (catalog, request) = (self.source.catalog, self.request);
+        let is_role = catalog.is_role(account);
+        if is_role && !has_roles(&self.target.catalog) {
+            return None;
+        }
+        let other = self.target.catalog.find(&self.name_in_target(account));
+        let is_marked = |account: &Account| !Mark::of(account, request.task).is_empty();
+        let copy = other.filter(|other| is_marked(other));
+        let is_named = !is_role && account.is_among(request.named);
+        let is_definer = request.definers.contains(&account.name());
+        let is_application = match catalog.class(account) {
+            Class::Application => true,
+            // An earlier `dmctl prepare --accounts` has made such a copy.
+            Class::Administrator => is_named || copy.is_some_and(Account::can_log_in),
+            Class::Own | Class::System => false,
+        };
+        let reaches = !self.source.attainable(account).is_empty()
+            || other.is_some_and(|other| !self.in_target.attainable(other).is_empty());
+        if !(is_named || is_definer || copy.is_some() || (reaches && (is_application || is_role))) {
+            return None;
+        }
+        let is_carried = |name: &String| {
+            let is_role = catalog.find(name).is_some_and(|role| catalog.is_role(role));
+            is_role && has_roles(&self.target.catalog) && !self.source.of_roles([name.clone()]).is_empty()
+        };
+        let roles: BTreeSet<String> = catalog.roles(account).into_iter().filter(is_carried).collect();
+        let active_roles = &roles & &catalog.active_roles(account);
+        let at_login = self.possible(&self.source.at_login(account));
+        let mut attainable = self.possible(&self.source.of_roles(roles.clone()));
+        attainable.0.extend(at_login.0.clone());
+        // The operator may have locked a named account in order to stop the application.
+        let is_open = account.can_log_in() || is_named || is_listed(self.own_locks, account);
+        Some(Wanted {
+            source_idx: self.source_idx,
+            source: self.source,
+            account,
+            namesakes: Vec::new(),
+            is_role,
+            is_application: is_application || is_role,
+            is_definer,
+            logs_in: is_application && is_open && !is_role,
+            at_login,
+            attainable,
+            of_active_roles: self.possible(&self.source.of_roles(active_roles.clone())),
+            roles: self.names_in_target(&roles),
+            active_roles: self.names_in_target(&active_roles),
+        })
+    }
+
+    /// A role has no host in MariaDB, and needs one elsewhere.
+    fn name_in_target(&self, account: &Account) -> String {
+        match self.target.catalog.is_mariadb() {
+            true if self.source.catalog.is_role(account) => quoted(&account.user, ""),
+            false if account.host.is_empty() => quoted(&account.user, "%"),
+            true | false => account.name(),
+        }
+    }
+
+    fn names_in_target(&self, names: &BTreeSet<String>) -> BTreeSet<String> {
+        names.iter().filter_map(|name| self.source.catalog.find(name)).map(|role| self.name_in_target(role)).collect()
+    }
+
+    /// Without those on objects that the target cannot have.
+    fn possible(&self, rights: &Rights) -> Rights {
+        rights.only(
+            |Right { place, .. }| !matches!(place, Place::Object { name, .. } if self.target.refused.contains(name)),
+        )
+    }
+}
+
+fn has_roles(catalog: &Catalog) -> bool {
+    catalog.platform.product != Product::MySql || catalog.platform.version >= (8, 0, 0)
+}

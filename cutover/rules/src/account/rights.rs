@@ -1,0 +1,237 @@
+//! What an account can do in the migrated databases, by the target's names.
+//!
+//! [`Grants`] decides which of several grants a server uses. Global and wildcard grants count only for the migrated
+//! databases, because the target may have other tenants. Administrative privileges do not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{
+    TableName,
+    name::unescape_pattern,
+    privilege::{
+        Grants,
+        line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege},
+    },
+};
+
+use super::{Account, Catalog, mark::Mark};
+use crate::routes::Routes;
+
+/// MySQL, MariaDB and TiDB all accept these.
+const ON_TABLES: [&str; 13] = [
+    "ALTER",
+    "CREATE",
+    "CREATE VIEW",
+    "DELETE",
+    "DROP",
+    "INDEX",
+    "INSERT",
+    "REFERENCES",
+    "SELECT",
+    "SHOW VIEW",
+    "TRIGGER",
+    "UPDATE",
+    GRANT_OPTION,
+];
+const ON_ROUTINES: [&str; 3] = ["ALTER ROUTINE", "EXECUTE", GRANT_OPTION];
+const ONLY_ON_DATABASES: [&str; 4] = ["CREATE ROUTINE", "CREATE TEMPORARY TABLES", "EVENT", "LOCK TABLES"];
+/// MariaDB's privilege for system-versioned tables.
+const DELETE_HISTORY: &str = "DELETE HISTORY";
+
+/// A database or object of the target.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    Database(String),
+    /// As in [`Level::Object`].
+    Object {
+        kind: String,
+        name: TableName,
+    },
+}
+
+/// One privilege on one place or column.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Right {
+    pub(super) place: Place,
+    pub(super) privilege: &'static str,
+    pub(super) column: Option<String>,
+}
+
+/// A set in which a privilege on a database includes that on its objects, and one on a table that on its columns.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rights(pub(super) BTreeSet<Right>);
+
+/// Reads the rights of one server's accounts.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) catalog: &'a Catalog,
+    /// From the server's names to the target's.
+    pub(super) routes: &'a Routes,
+    /// All servers of the migration have DELETE HISTORY.
+    pub(super) has_history: bool,
+}
+
+impl Rights {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn covers(&self, right: &Right) -> bool {
+        let has = |place: Place| self.0.contains(&Right { place, privilege: right.privilege, column: None });
+        self.0.contains(right)
+            || match &right.place {
+                Place::Database(_) => false,
+                Place::Object { name, .. } => has(right.place.clone()) || has(Place::Database(name.schema.clone())),
+            }
+    }
+
+    pub(super) fn without(&self, other: &Self) -> Self {
+        self.only(|right| !other.covers(right))
+    }
+
+    pub(super) fn only(&self, keeps: impl Fn(&Right) -> bool) -> Self {
+        Self(self.0.iter().filter(|right| keeps(right)).cloned().collect())
+    }
+
+    /// Each place with its privileges, as GRANT lists them.
+    pub(super) fn lists(&self) -> BTreeMap<&Place, String> {
+        let mut lists: BTreeMap<&Place, Vec<String>> = BTreeMap::new();
+        for Right { place, privilege, column } in &self.0 {
+            let privilege = Privilege { name: (*privilege).to_owned(), column: column.clone() };
+            lists.entry(place).or_default().push(privilege.to_string());
+        }
+        lists.into_iter().map(|(place, list)| (place, list.join(", "))).collect()
+    }
+
+    /// As in ``INSERT, SELECT ON `shop`.* and UPDATE ON `crm`.`lead` ``.
+    pub(super) fn describe(&self) -> String {
+        let lists = self.lists().into_iter().map(|(place, list)| format!("{list} ON {}", place.to_level()));
+        Vec::from_iter(lists).join(" and ")
+    }
+}
+
+impl Place {
+    /// The name of a database is not escaped.
+    pub(super) fn to_level(&self) -> Level {
+        match self.clone() {
+            Self::Database(name) => Level::Database(name),
+            Self::Object { kind, name } => Level::Object { kind, name },
+        }
+    }
+}
+
+impl Reader<'_> {
+    pub(super) fn at_login(&self, account: &Account) -> Rights {
+        self.of(&self.catalog.holders(account, self.catalog.active_roles(account)))
+    }
+
+    /// Including what the account gains by SET ROLE.
+    pub(super) fn attainable(&self, account: &Account) -> Rights {
+        self.of(&self.catalog.holders(account, self.catalog.roles(account)))
+    }
+
+    /// The rights of the roles with these names, and of those that they contain.
+    pub(super) fn of_roles(&self, names: impl IntoIterator<Item = String>) -> Rights {
+        self.of(&self.catalog.with_contained(names))
+    }
+
+    /// What a grant gives if it names one migrated database or object exactly, and can therefore be revoked without
+    /// affecting others.
+    pub(super) fn of_exact(&self, grant: &Grant) -> Rights {
+        let (place, privileges) = match &grant.level {
+            Level::Global => return Rights::default(),
+            Level::Database(pattern) => {
+                let name = unescape_pattern(pattern);
+                let found = self.routes.databases.iter().find(|(from, _)| self.is_same(from, &name));
+                (found.map(|(_, to)| Place::Database(to.clone())), self.on_databases())
+            }
+            Level::Object { kind, name } => {
+                let place = self.routed(kind, name).map(|name| Place::Object { kind: kind.clone(), name });
+                (place, if kind.is_empty() { self.on_tables() } else { ON_ROUTINES.to_vec() })
+            }
+        };
+        let Some(place) = place else { return Rights::default() };
+        let mut rights = Rights::default();
+        for privilege in privileges {
+            let on_columns = grant.privileges.iter().filter(|held| held.name == privilege && held.column.is_some());
+            let columns = on_columns.map(|held| held.column.clone()).chain(grant.includes(privilege).then_some(None));
+            rights.0.extend(columns.map(|column| Right { place: place.clone(), privilege, column }));
+        }
+        rights
+    }
+
+    /// The privileges on data that the account's own grants give beyond the migrated databases, each with its level.
+    pub(super) fn elsewhere(&self, account: &Account) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        for grant in account.privileges().filter(|grant| !Mark::is_at(&grant.level) && self.of_exact(grant).is_empty())
+        {
+            let held = self.on_databases().into_iter().filter(|privilege| grant.includes(privilege));
+            found.extend(held.map(|privilege| format!("{privilege} ON {}", grant.level)));
+        }
+        found
+    }
+
+    /// The global privileges of the account and its roles that do not concern data.
+    pub(super) fn administrative(&self, account: &Account) -> BTreeSet<String> {
+        let holders = self.catalog.holders(account, self.catalog.roles(account));
+        let global = holders.into_iter().flat_map(Account::privileges).filter(|grant| grant.level == Level::Global);
+        let on_data = self.on_databases();
+        let names = global.flat_map(|grant| grant.privileges).map(|privilege| privilege.name);
+        let names = names.filter(|name| name != "USAGE" && !on_data.contains(&name.as_str()));
+        names.map(|name| if name == ALL { format!("the administrative part of {ALL}") } else { name }).collect()
+    }
+
+    fn of(&self, holders: &[&Account]) -> Rights {
+        let mut rights = Rights::default();
+        for holder in holders {
+            // With the lines for roles, `Grants` would take the privileges for those of several holders.
+            let lines =
+                Vec::from_iter(holder.grants.iter().filter(|sql| matches!(Line::parse(sql), Line::Privileges(_))));
+            let grants = Grants::parse(self.catalog.platform, "", &lines);
+            let grants = if self.catalog.has_partial_revokes { grants.with_partial_revokes() } else { grants };
+            let mut add = |database: &str, place: Place, mut privileges: Vec<&'static str>| {
+                let database = if self.catalog.ignores_case { database.to_lowercase() } else { database.to_owned() };
+                privileges.retain(|privilege| grants.has_on_database(privilege, &database));
+                let right = |privilege| Right { place: place.clone(), privilege, column: None };
+                rights.0.extend(privileges.into_iter().map(right));
+            };
+            for (from, to) in &self.routes.databases {
+                add(from, Place::Database(to.clone()), self.on_databases());
+            }
+            // A table that is routed out of its database keeps the privileges that it had through the database.
+            for (from, to) in &self.routes.objects {
+                if self.routes.databases.get(&from.schema) != Some(&to.schema) {
+                    add(&from.schema, Place::Object { kind: String::new(), name: to.clone() }, self.on_tables());
+                }
+            }
+            let on_objects = holder.privileges().filter(|grant| matches!(grant.level, Level::Object { .. }));
+            rights.0.extend(on_objects.flat_map(|grant| self.of_exact(&grant).0));
+        }
+        // Beside administrative privileges alone, GRANT OPTION allows nothing in a database.
+        if rights.0.iter().all(|right| right.privilege == GRANT_OPTION) { Rights::default() } else { rights }
+    }
+
+    /// SHOW GRANTS prints the name of a routine in lower case.
+    fn routed(&self, kind: &str, name: &TableName) -> Option<TableName> {
+        let is_meant = |(from, _): &(&TableName, &TableName)| {
+            let ignores_case = self.catalog.ignores_case || !kind.is_empty();
+            ignores_case
+                && self.is_same(&from.schema, &name.schema)
+                && from.table.to_lowercase() == name.table.to_lowercase()
+        };
+        self.routes.objects.get(name).or_else(|| self.routes.objects.iter().find(is_meant).map(|(_, to)| to)).cloned()
+    }
+
+    fn is_same(&self, database: &str, other: &str) -> bool {
+        database == other || (self.catalog.ignores_case && database.to_lowercase() == other.to_lowercase())
+    }
+
+    fn on_tables(&self) -> Vec<&'static str> {
+        ON_TABLES.into_iter().chain(self.has_history.then_some(DELETE_HISTORY)).collect()
+    }
+
+    fn on_databases(&self) -> Vec<&'static str> {
+        let all = self.on_tables().into_iter().chain(ON_ROUTINES).chain(ONLY_ON_DATABASES);
+        BTreeSet::from_iter(all).into_iter().collect()
+    }
+}

@@ -1,0 +1,72 @@
+//! What the item Accounts can find and what `dmctl prepare` can fail at, each with its code and what to do.
+
+use dm_model::error::{Class, Code, Coded, Level, Scope};
+
+use crate::{Address, Side};
+
+/// None contains a password or a hash.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AccountProblem {
+    #[error("{account} differs in the target: {how}")]
+    Differs { account: String, how: String },
+    #[error("the target cannot use the password hash of {account}")]
+    NeedsPassword { account: String },
+    #[error("cannot read the accounts of {side}: {reason}")]
+    Hidden { side: Side, reason: String },
+    #[error("TiDB may ignore the privileges of {account} on columns: {privileges}")]
+    ColumnPrivileges { account: String, privileges: String },
+    #[error("the target has an account {account} that DM has not created, and that differs: {how}")]
+    Taken { account: String, how: String },
+    #[error("DM cannot align {account} in the target: {how}")]
+    Unresolved { account: String, how: String },
+    #[error("cannot determine whether {account} has the same password in the target")]
+    Uncompared { account: String },
+    #[error("the sources have different password hashes for {account}, and the target gets that of the first source")]
+    SourcesDisagree { account: String },
+    #[error("the password given for {account} is not its password in the source")]
+    WrongPassword { account: String },
+    #[error("{user} may not create accounts and grant privileges on {server}")]
+    NoAdministrator { user: String, server: Address },
+    #[error("{server} has refused `{statement}`: {reason}")]
+    Refused { server: Address, statement: String, reason: String },
+    #[error("the plan has changed since it was shown")]
+    PlanChanged,
+}
+
+impl Coded for AccountProblem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Differs { .. } => (61555, "Run `dmctl prepare`, which shows its plan before it changes anything."),
+            Self::NeedsPassword { .. } => {
+                (61557, "Run `dmctl prepare`, which asks for the password once and does not store it.")
+            }
+            Self::Hidden { .. } => (61560, "Grant the privilege on that server, or check the accounts yourself."),
+            Self::ColumnPrivileges { .. } => {
+                (61566, "Grant them on the whole tables. If your TiDB enforces them, accept this finding.")
+            }
+            Self::Taken { .. } => (
+                61760,
+                "If it is this application's account, let DM adopt it. If it is somebody else's, rename one of the two.",
+            ),
+            Self::Unresolved { .. } => (
+                61761,
+                "Change the account yourself, or accept this finding. If you have locked it in order to stop the application, name it with `--accounts`.",
+            ),
+            Self::Uncompared { .. } => {
+                (61762, "Log in to the target with the application's password, or let DM adopt the account and set it.")
+            }
+            Self::SourcesDisagree { .. } => {
+                (61763, "Make sure that all clients use the password that the account has in the first source.")
+            }
+            Self::WrongPassword { .. } => (61764, "Repeat the command with the application's current password."),
+            Self::NoAdministrator { .. } => {
+                (61765, "Name an account that has CREATE USER, GRANT OPTION and the application's privileges on `*.*`.")
+            }
+            Self::Refused { .. } => {
+                (61766, "Remove the cause, and repeat the command. It continues where it has stopped.")
+            }
+            Self::PlanChanged => (61767, "Repeat the command, and review the new plan."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}

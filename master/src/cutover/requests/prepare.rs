@@ -1,0 +1,127 @@
+//! The request of `dmctl prepare`. Its passwords are in no proposal and no audit record, so they reach no disk.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_config::db::Password;
+use dm_cutover::{
+    Inventory,
+    checklist::{Adoption, Consent, Preparation, Preview},
+};
+use dm_cutover_machine::{EventRefusal, Options, rollback::Method};
+use dm_cutover_rules::rollback_plan::reverse_name;
+use dm_model::TaskName;
+use dm_proto::pb;
+use dm_state::{Rejection, State, record::SubtaskFiles};
+use tokio::sync::watch;
+
+use super::{existing_task, failed};
+use crate::{
+    api::ApiError,
+    context::Context,
+    cutover::{
+        acceptances,
+        evaluation::{self, LocalStatus, comparison},
+        primaries, run, status,
+    },
+    leader_state::LeaderState,
+};
+
+/// The migration whose target is prepared.
+struct Subject {
+    task: TaskName,
+    subtasks: Vec<SubtaskFiles>,
+    /// After a cutover: the rollback that will follow.
+    rollback: Option<Method>,
+}
+
+/// Shows the plan, or applies it and answers with what remains.
+pub(crate) async fn prepare(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::PrepareRequest,
+) -> Result<pb::PrepareResponse, ApiError> {
+    let state = leading.read().await?;
+    let Subject { task, subtasks, rollback } = Box::pin(subject(context, &state, &request.task)).await?;
+    let options = Options { accounts: request.accounts, rollback, ..Options::default() };
+    let mut migration = run::migration(context, &task, &subtasks, options, watch::Sender::default())?;
+    migration.options.accepted = acceptances::update(leading, &state, &migration, &BTreeSet::new()).await?;
+    let own_locks = run::locked_accounts(&state, &migration.target.address());
+    let adoption = if request.adopt { Adoption::Adopt } else { Adoption::Refuse };
+    let preparation =
+        Preparation { migration: &migration, own_locks: &own_locks, adoption, is_set_by_sessions: &|_| false };
+    let mut preview = Box::pin(preparation.preview()).await.map_err(failed)?;
+    // Reading the application's statements takes time, and matters only if a setting differs.
+    let mut own_variables = None;
+    if !preview.settings.is_empty() {
+        let status = LocalStatus { context, leading, task: &task };
+        let inventory = Box::pin(Inventory::read(&migration)).await.map_err(failed)?;
+        let (last, throttles) = (leading.statements.last(&task), evaluation::throttles(&state, &task));
+        let proxied = leading.proxies.workloads(&state, &task).await;
+        let check =
+            dm_statement_check::checklist_item(&migration, &inventory, &status, throttles, proxied, last.as_deref());
+        own_variables = Some(Box::pin(check).await.1);
+    }
+    let is_set_by_sessions = |name: &str| own_variables.as_ref().is_some_and(|variables| variables.contains(name));
+    let preparation = Preparation { is_set_by_sessions: &is_set_by_sessions, ..preparation };
+    if request.dry_run {
+        if own_variables.is_some() {
+            preview = Box::pin(preparation.preview()).await.map_err(failed)?;
+        }
+        return Ok(response(preview));
+    }
+    let administrator = Some(request.administrator).filter(|user| !user.is_empty());
+    let consent = Consent {
+        plan: request.plan,
+        changes_settings: request.change_settings,
+        administrator: administrator.map(|user| (user, Password(request.administrator_password))),
+        passwords: request.passwords.into_iter().map(|given| (given.account, Password(given.password))).collect(),
+    };
+    Ok(response(Box::pin(preparation.apply(&consent)).await.map_err(failed)?))
+}
+
+/// After a cutover the plan runs the other way, with the same files as the rollback.
+async fn subject(context: &Context, state: &State, name: &str) -> Result<Subject, ApiError> {
+    let opposite = reverse_name(name);
+    let tasks = Vec::from_iter([name, opposite.as_str()].into_iter().filter_map(|name| TaskName::parse(name).ok()));
+    // The accounts of both sides are in flux while a write block is imposed or lifted.
+    if let Some(task) = tasks.iter().find(|task| state.cutover(task).is_some_and(|record| !record.cutover.is_settled()))
+    {
+        return Err(Rejection::CutoverRefuses { task: task.clone(), refusal: EventRefusal::Unsettled }.into());
+    }
+    let in_force = TaskName::parse(name).ok().and_then(|task| state.cutover_in_force(&task));
+    let (task, rollback) = match (in_force, existing_task(state, &opposite).ok()) {
+        (None, _) => (existing_task(state, name)?, None),
+        (Some(_), Some(reverse_task)) => (reverse_task, Some(Method::Reverse)),
+        (Some(record), None) => {
+            let files = Box::pin(comparison::swapped_files(context, record)).await.map_err(failed)?;
+            return Ok(Subject {
+                task: record.opposite.clone(),
+                subtasks: vec![files],
+                rollback: Some(Method::Compare),
+            });
+        }
+    };
+    let subtasks = primaries::pin(context, run::files_of(context, state, &task)?).await?;
+    Ok(Subject { task, subtasks, rollback })
+}
+
+fn response(preview: Preview) -> pb::PrepareResponse {
+    let has_script = !preview.accounts.is_empty();
+    pb::PrepareResponse {
+        result: true,
+        msg: String::new(),
+        complete: preview.is_complete(),
+        plan: preview.digest(),
+        server: preview.server.to_string(),
+        needs_administrator: preview.lacks_privileges,
+        findings: preview.findings.iter().map(|finding| status::finding(finding, None)).collect(),
+        scripts: Vec::from_iter(
+            has_script.then(|| pb::CutoverScript { name: "accounts".to_owned(), text: preview.script }),
+        ),
+        account_changes: preview.accounts,
+        object_changes: preview.objects,
+        setting_changes: preview.settings,
+        needed_passwords: preview.passwords,
+        notes: preview.notes,
+    }
+}
