@@ -264,7 +264,8 @@ fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Optio
 fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
     let at = format!("{at} of the target");
     let mut warn = |code, problem: String| problems.add(CheckState::Warn, code, &at, problem);
-    if let Some(engine) = engine_without_transactions(existing).filter(|_| !target.facts.is_tidb) {
+    let engine = existing.engine.as_deref().filter(|engine| dm_ddl::is_not_transactional(engine));
+    if let Some(engine) = engine.filter(|_| !target.facts.is_tidb) {
         warn(
             FindingCode::TargetWithoutTransactions,
             format!("the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"),
@@ -272,10 +273,15 @@ fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existi
     }
     let has = |table: &Table, column: &str| table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column));
     for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
-        warn(FindingCode::MissingColumn, format!("column `{}` of the source is missing", column.name));
+        let code = if column.is_optional_in_target() {
+            FindingCode::MissingOptionalColumn
+        } else {
+            FindingCode::MissingColumn
+        };
+        warn(code, format!("column `{}` of the source is missing", column.name));
     }
     for column in existing.columns.iter().filter(|column| !has(table, &column.name)) {
-        if !column.nullable && column.default.is_none() && column.generated.is_none() {
+        if !column.nullable && column.default.is_none() && column.generated.is_none() && !column.auto_increment {
             warn(FindingCode::ExtraColumn, format!("column `{}` is not in the source and has no default", column.name));
         }
     }

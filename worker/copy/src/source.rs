@@ -23,7 +23,6 @@ use dm_mysql::{
     schema::{self, TableEntry},
 };
 use dm_rules::online_ddl::{OnlineDdl, TableKind};
-use dm_subtask::target::is_not_transactional;
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use tracing::warn;
 
@@ -89,7 +88,7 @@ pub(super) async fn split(
     entry: &TableEntry,
     options: &CopyOptions,
 ) -> Result<Vec<Chunk>, Error> {
-    if entry.engine.as_deref().is_some_and(is_not_transactional) {
+    if entry.engine.as_deref().is_some_and(dm_ddl::is_not_transactional) {
         warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
     }
     let Some(key) = ChunkKey::of(table_def).filter(|key| key.order == Order::Integer) else {

@@ -7,7 +7,7 @@ pub mod refused_insert;
 pub mod triggers;
 pub mod writer;
 
-use dm_ddl::table::Table;
+use dm_ddl::{is_not_transactional, table::Table};
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
@@ -47,16 +47,6 @@ pub fn no_appliers() -> Report {
         Retry::Never,
         "no progress row says what was replicated, but definitions of replicated tables are stored",
     )
-}
-
-/// Storage engines without transactions. As sources they cannot be read in a consistent view; as targets they cannot
-/// roll back.
-const NOT_TRANSACTIONAL: [&str; 9] =
-    ["MyISAM", "Aria", "MEMORY", "CSV", "ARCHIVE", "BLACKHOLE", "MRG_MYISAM", "FEDERATED", "Columnstore"];
-
-/// True when the storage engine has no transactions.
-pub fn is_not_transactional(engine: &str) -> bool {
-    NOT_TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine))
 }
 
 /// A target table that cannot roll back would keep rows of transactions that were never committed, so nothing is

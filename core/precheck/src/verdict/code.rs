@@ -33,6 +33,7 @@ pub enum FindingCode {
     TargetWithoutTransactions,
     TargetWithoutKey,
     MissingColumn,
+    MissingOptionalColumn,
     ExtraColumn,
 
     // Routes and shards.
@@ -56,4 +57,12 @@ pub enum FindingCode {
     // Several addresses of one database.
     UnreachableAddress,
     SharedServerId,
+}
+
+impl FindingCode {
+    /// Whether replication stops at the first change of the table. The precheck only warns of these, because the operator
+    /// can alter the table while the task runs.
+    pub fn stops_replication(self) -> bool {
+        matches!(self, Self::TargetWithoutTransactions | Self::MissingColumn | Self::ExtraColumn)
+    }
 }

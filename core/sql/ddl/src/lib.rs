@@ -47,7 +47,7 @@ pub use normalize::foreign_key::ForeignKeyFate;
 pub use normalize::timestamp::Timestamps;
 pub use piece::Piece;
 pub use piece::editor::Editor;
-pub use piece::engine_option::{is_external_engine, named_engines};
+pub use piece::engine_option::{is_external_engine, is_not_transactional, named_engines};
 pub use piece::split::{as_given, pieces, renames_together, split};
 pub use piece::time_zone_use::ZoneUse;
 pub use syntax::condition::Condition;

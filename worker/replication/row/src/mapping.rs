@@ -140,8 +140,7 @@ impl Mapping {
         let mut columns = Vec::new();
         for (index, source) in spec.source_table_def.columns.iter().enumerate() {
             let Some((_, target)) = spec.target_table_def.column(&source.name) else {
-                // The target may lack these columns by design; any other missing column would lose data.
-                if source.generated.is_some() || source.left_out || source.is_generated_invisible_key() {
+                if source.is_optional_in_target() {
                     continue;
                 }
                 return Err(Error::ColumnMissing {

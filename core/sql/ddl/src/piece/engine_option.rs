@@ -16,6 +16,14 @@ const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE
 /// An option that is accepted everywhere, any number of times, and has no effect.
 const NOTHING: &str = "ROW_FORMAT=DEFAULT";
 
+/// Whether the storage engine has no transactions. As a source, such a table cannot be read in a consistent view. As a
+/// target it cannot roll back, so a worker refuses to write to it.
+pub fn is_not_transactional(engine: &str) -> bool {
+    const NOT_TRANSACTIONAL: [&str; 9] =
+        ["MyISAM", "Aria", "MEMORY", "CSV", "ARCHIVE", "BLACKHOLE", "MRG_MYISAM", "FEDERATED", "Columnstore"];
+    NOT_TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine))
+}
+
 /// Whether a table of this engine could make a server access other tables, its own files, or other servers.
 ///
 /// A name that is not a plain word counts as such, because MySQL also reads `MÉRGE` and `'MERG\E '` as MERGE.

@@ -11,6 +11,11 @@ impl Column {
     pub fn is_generated_invisible_key(&self) -> bool {
         self.name == "my_row_id" && self.invisible && self.auto_increment
     }
+
+    /// Whether a target table may lack this column by design. Without any other column, replication would lose data.
+    pub fn is_optional_in_target(&self) -> bool {
+        self.generated.is_some() || self.left_out || self.is_generated_invisible_key()
+    }
 }
 
 impl Table {
