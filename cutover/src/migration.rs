@@ -15,9 +15,6 @@ use tokio::sync::watch;
 
 use crate::{Address, Blockers, Side, wait::Wait};
 
-/// The reverse task creates this database in the source, which is no write by the application.
-const REVERSE_META_SCHEMA: &str = "dm_meta";
-
 /// The subject of a cutover. It holds no connection.
 pub struct Migration {
     pub task: TaskName,
@@ -148,7 +145,8 @@ impl Source {
 
 impl writes::Scope for Source {
     fn has_schema(&self, schema: &str) -> bool {
-        schema != REVERSE_META_SCHEMA && self.rules.block_allow.allows_schema(schema)
+        // The reverse task creates the meta schema in the source, which is no write by the application.
+        schema != self.config.meta_schema && self.rules.block_allow.allows_schema(schema)
     }
 
     fn has_table(&self, table: &TableName) -> bool {
@@ -157,5 +155,9 @@ impl writes::Scope for Source {
 
     fn is_replicated(&self) -> bool {
         Source::is_replicated(self)
+    }
+
+    fn meta_schema(&self) -> &str {
+        &self.config.meta_schema
     }
 }

@@ -7,17 +7,28 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::{ParseContext, StatementKind, Treatment};
+use dm_ddl::{EventKind, ParseContext, Piece, StatementKind, Treatment};
 use dm_model::{Flavor, TableName};
 
 use crate::writers::statement::Names;
 
-/// How the reverse task appears in the binlog: the tables of its fence and of its DDL intents, and its DDL's comment.
-const META_TABLE: &str = "(dm_meta.";
-const INTENT_TABLE: &str = "(dm_meta.dm_ddl_intent)";
+/// How the reverse task's DDL appears in the binlog: the meta table of its intents, and its comment.
+const INTENT_TABLE: &str = ".dm_ddl_intent)";
 const DDL_MARK: &str = "/* dm:";
 /// The meta table that a rollback by comparison changes before its first write, and in each of its transactions.
 const REPAIR_TABLE: &str = ".dm_repair_fence)";
+
+/// The DDL that deletes or replaces stored values.
+const DESTRUCTIVE: [EventKind; 8] = [
+    EventKind::DropDatabase,
+    EventKind::DropTable,
+    EventKind::TruncateTable,
+    EventKind::RenameTable,
+    EventKind::DropColumn,
+    EventKind::DropTablePartition,
+    EventKind::TruncateTablePartition,
+    EventKind::ExchangePartition,
+];
 
 /// What a task migrates.
 pub trait Scope {
@@ -25,6 +36,8 @@ pub trait Scope {
     fn has_table(&self, table: &TableName) -> bool;
     /// Replication itself stops at a change of its tables that was logged as a statement.
     fn is_replicated(&self) -> bool;
+    /// The database of DM's tables. Every transaction of the reverse task changes one of them first.
+    fn meta_schema(&self) -> &str;
 }
 
 /// Evaluates the events of one binlog in order. An event may be repeated.
@@ -48,7 +61,8 @@ struct RepairScan {
 }
 
 impl Scan {
-    /// A scan of a former source, in which the writes of the reverse task do not count.
+    /// A scan of a former source, in which the writes of the reverse task do not count. Neither does DDL that keeps all
+    /// rows: the target lacks no data because of it, and it is how DM advises to fix a reverse task that has stopped.
     pub fn after_commit() -> Self {
         Self { expects_reverse_task: true, ..Self::default() }
     }
@@ -67,13 +81,14 @@ impl Scan {
         }
         match event_type {
             "Gtid" | "Anonymous_Gtid" | "Gtid_tagged" => self.is_fenced = false,
-            "Table_map" if self.expects_reverse_task && info.contains(META_TABLE) => {
+            "Table_map" if self.expects_reverse_task && info.contains(&format!("({}.", scope.meta_schema())) => {
                 self.is_fenced = true;
                 self.has_intent |= info.ends_with(INTENT_TABLE);
                 return None;
             }
             "Table_map" if self.is_fenced => return None,
             "Query" | "Query_compressed" if self.is_accounted_for(split_schema(info).1) => return None,
+            "Query" | "Query_compressed" if self.expects_reverse_task && is_harmless_ddl(info, flavor) => return None,
             _ => {}
         }
         written(event_type, info, flavor, scope)
@@ -135,13 +150,31 @@ fn split_schema(info: &str) -> (&str, &str) {
     info.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).unwrap_or(("", info))
 }
 
+/// `None`: the statement of the Query event cannot be parsed.
+fn parse(info: &str, flavor: Flavor) -> Option<Vec<Piece>> {
+    let (schema, sql) = split_schema(info);
+    let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
+    dm_ddl::pieces(sql, &context, &schema.replace("``", "`")).ok()
+}
+
+/// Whether the Query event is a DDL that keeps every row.
+fn is_harmless_ddl(info: &str, flavor: Flavor) -> bool {
+    let is_harmless = |piece: &Piece| {
+        piece.kind().treatment() == Treatment::Ddl
+            && !piece.is_alter_ignore()
+            && !piece.event_kinds(None).iter().any(|kind| DESTRUCTIVE.contains(kind))
+    };
+    // MariaDB's CREATE OR REPLACE drops what exists.
+    let replaces = split_schema(info).1.split_whitespace().take(3).any(|word| word.eq_ignore_ascii_case("REPLACE"));
+    !replaces && parse(info, flavor).is_some_and(|pieces| pieces.iter().all(is_harmless))
+}
+
 fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
     let (schema, sql) = split_schema(info);
     if sql == "BEGIN" {
         return None;
     }
-    let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
-    let Ok(pieces) = dm_ddl::pieces(sql, &context, &schema.replace("``", "`")) else {
+    let Some(pieces) = parse(info, flavor) else {
         return Some("a statement that cannot be parsed".to_owned());
     };
     pieces.iter().find_map(|piece| match (piece.kind().treatment(), piece.database()) {
@@ -176,6 +209,10 @@ mod tests {
 
         fn is_replicated(&self) -> bool {
             false
+        }
+
+        fn meta_schema(&self) -> &'static str {
+            "meta"
         }
     }
 
@@ -213,12 +250,12 @@ mod tests {
         let drop = ("Query", "use `my.shop`; DROP TABLE `t` /* generated by server */");
         let events = [
             begin,
-            ("Table_map", "table_id: 1 (dm_meta.dm_progress)"),
+            ("Table_map", "table_id: 1 (meta.dm_progress)"),
             rows,
             begin,
             rows,
             drop,
-            ("Table_map", "table_id: 2 (dm_meta.dm_ddl_intent)"),
+            ("Table_map", "table_id: 2 (meta.dm_ddl_intent)"),
             begin,
             drop,
             drop,
@@ -236,6 +273,21 @@ mod tests {
         let drop = ("Query", "use `my.shop`; DROP TABLE `t`");
         let events = [begin, myisam, drop, begin, fence, begin, myisam, begin, rows];
         assert_eq!(writes(Scan::for_repair([TableName::new("my.shop", "m")].into()), &events), [1, 8]);
+    }
+
+    #[test]
+    fn only_ddl_that_removes_data_is_a_write_after_the_commit_point() {
+        let events = [
+            "ALTER TABLE `my.shop`.t ENGINE=InnoDB",
+            "ALTER TABLE `my.shop`.t ADD c INT, ADD INDEX (c)",
+            "CREATE TABLE `my.shop`.u (n INT)",
+            "ALTER TABLE `my.shop`.t ENGINE=InnoDB, DROP c",
+            "ALTER TABLE `my.shop`.t TRUNCATE PARTITION p0",
+            "CREATE OR REPLACE TABLE `my.shop`.t (n INT)",
+        ]
+        .map(|sql| ("Query", sql));
+        assert_eq!(writes(Scan::after_commit(), &events), [3, 4, 5]);
+        assert_eq!(writes(Scan::default(), &events), [0, 1, 2, 3, 4, 5]);
     }
 
     #[test]
