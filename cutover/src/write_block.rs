@@ -29,7 +29,7 @@
 //! does not trust the result, but verifies it.
 //!
 //! **Plan.** Before the outage, [`survey`] reads from the grant tables who can write to the migrated tables, and from
-//! the process list who is using them. It proposes account locks, or `read_only` for a server that moves as a whole.
+//! the process list who is using them. It proposes account locks, and also `read_only` for a server that moves as a whole.
 //! DM does not lock an administrator unless `--accounts` names it, so the checklist reports an administrator that may
 //! be the application. The plan is in the Raft log before anything changes. Any later leader can therefore [`lift`]
 //! exactly the restrictions that DM has imposed, and leaves alone an account that was locked before.
@@ -61,7 +61,8 @@
 //!
 //! Unless `super_read_only` is on, an administrator can still write to the former source after the commit point. The
 //! [`Watch`] reads the binlog for a while longer and reports such a write, but cannot prevent it. It does not see a
-//! write that bypasses the binlog. And `read_only`, unlike an account lock, does not survive a restart of the server.
+//! write that bypasses the binlog. `read_only` does not survive a restart of the server, so every block locks the
+//! application's accounts, and the checklist names one that only `read_only` stops.
 //!
 //! The connections that a dm-proxy holds are not killed, because the proxy forwards nothing on them. They are spared by
 //! their connection IDs, so a client that bypasses the proxy with the same account is still stopped.
@@ -84,7 +85,9 @@ mod impose;
 mod kill;
 mod problem;
 mod query;
+mod readers;
 mod restriction;
+mod shared_locks;
 mod strays;
 mod survey;
 mod user;
@@ -93,7 +96,9 @@ mod watch;
 pub(crate) use self::strays::{StrayWrites, Strays};
 pub use self::{
     impose::impose,
+    readers::readers,
     restriction::{admit_reverse, describe, lift, reimpose},
+    shared_locks::shared_locks,
     survey::{Survey, survey, survey_target},
     watch::Watch,
 };

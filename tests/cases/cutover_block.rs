@@ -1,5 +1,7 @@
 //! The write block of a cutover (`dm_cutover::write_block`) on real servers, without a master.
 
+#[path = "cutover_block/closed.rs"]
+mod closed;
 #[path = "cutover_block/events.rs"]
 mod events;
 #[path = "cutover_block/fixture.rs"]

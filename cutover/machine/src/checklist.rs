@@ -281,7 +281,7 @@ impl Checklist {
     fn remaining(&self, severity: Severity) -> Vec<Topic> {
         let blocks = |topic: &Topic| {
             let item = self.items.iter().find(|item| item.topic == *topic);
-            item.map_or(*topic != Topic::Proxies, |item| {
+            item.map_or(!matches!(topic, Topic::Proxies | Topic::Readers), |item| {
                 item.findings.iter().any(|finding| finding.severity >= severity && !finding.is_among(&self.accepted))
             })
         };

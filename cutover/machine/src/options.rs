@@ -70,7 +70,7 @@ impl Default for Options {
 pub enum BlockKind {
     /// The application's accounts are locked, and their sessions ended.
     Accounts,
-    /// `read_only`, for a server that moves as a whole.
+    /// As [`Self::Accounts`], and `read_only`, for a server that moves as a whole.
     Server,
     /// The operator or the pause command stops the application; DM only verifies that.
     External,

@@ -108,7 +108,7 @@ pub(crate) async fn connect_all(migration: &Migration) -> Result<Vec<Inspector>>
 }
 
 /// Without the objects whose text is hidden from DM's user.
-async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
+pub(crate) async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
     let mut code = Vec::new();
     for (kind, sql) in CODE {
         let found = rows(server, sql).await?.into_iter().filter(|[_, _, body]| !body.is_empty());

@@ -2,7 +2,7 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    BinlogPosition, Provider,
+    BinlogPosition, Provider, TaskName,
     error::{Class, Code, Coded, Level, Scope},
     server::check::Violation,
 };
@@ -68,6 +68,14 @@ pub(crate) enum BlockProblem {
     Readmitted { accounts: String },
     #[error("{side} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
     NoLocks { side: Side, accounts: String },
+    #[error("only `read_only` stops {accounts} in {side}, and a restart of that server switches it off")]
+    Transient { side: Side, accounts: String },
+    #[error("opening {side} would unlock {accounts}, which the cutover of task {task} needs locked")]
+    SharedLock { side: Side, accounts: String, task: TaskName },
+    #[error("these readers of {side} will get no more changes of the migrated tables: {readers}")]
+    Readers { side: Side, readers: String },
+    #[error("DM's user in {side} may not list the clients that read its binlog")]
+    HiddenReaders { side: Side },
     #[error("cannot {action}")]
     Refused {
         action: &'static str,
@@ -165,6 +173,21 @@ impl Coded for BlockProblem {
                 61514,
                 "Use `--block server` if these accounts lack SUPER. Otherwise stop the application yourself and add `--block external`.",
             ),
+            Self::Transient { .. } => (
+                62600,
+                "Name the application's accounts in `--accounts`, and DM locks them. If DM cannot lock them, accept this finding, and add `super_read_only` (MariaDB: `read_only`) to the server's configuration file right after the cutover.",
+            ),
+            Self::SharedLock { .. } => (
+                62601,
+                "In that server, revoke the accounts' privileges to write to the tables of the other task. Then repeat the rollback.",
+            ),
+            Self::Readers { .. } => (
+                62602,
+                "They will report no error and no lag. Point them, and the clients that read from them, to the target when the application moves.",
+            ),
+            Self::HiddenReaders { .. } => {
+                (62603, "Grant the privilege, or look for `Binlog Dump` in SHOW PROCESSLIST.")
+            }
             Self::Refused { .. } => (60961, "Remove the cause that the server reports, and repeat the command."),
             Self::Unprivileged { .. } => (
                 60967,

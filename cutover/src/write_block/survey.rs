@@ -66,7 +66,6 @@ struct Site<'a> {
     state: State,
     events: Events,
     has_other_primary: bool,
-    has_account_locks: bool,
 }
 
 /// Finds out who writes to each source, and plans the block that the options ask for, or else the best one.
@@ -97,12 +96,11 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
             others: &census.others,
             named: &migration.options.accounts,
             keeps_super_read_only: state.super_read_only.is_some() && !starts_reverse,
+            has_account_locks: grant_tables::has_account_locks(server.facts()),
         };
         let events = Events::plan(migration, source, server, census, &user).await?;
         let has_other_primary = activity::has_other_primary(server).await?;
-        let has_account_locks = grant_tables::has_account_locks(server.facts());
-        let site =
-            Site { migration, source, census, situation, user, state, events, has_other_primary, has_account_locks };
+        let site = Site { migration, source, census, situation, user, state, events, has_other_primary };
         let option = match migration.options.block {
             Some(kind) => BlockOption::plan(&site, kind),
             None => {

@@ -10,7 +10,8 @@ use dm_cutover::{
     reverse, write_block,
 };
 use dm_cutover_machine::{
-    checklist::{Checklist, Item, Topic},
+    Cutover, Step,
+    checklist::{Checklist, Finding, Item, Topic},
     options::Reverse,
     plan::{Plan, Program, Restriction},
     rollback::Method,
@@ -18,12 +19,18 @@ use dm_cutover_machine::{
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::{TaskName, error::Chain};
 use dm_proto::pb;
-use dm_state::{State, record::DesiredStage};
+use dm_state::{
+    State,
+    record::{CutoverRecord, DesiredStage},
+};
 use dm_statement_check::Throttles;
+use tokio::sync::watch;
 
+use super::run;
 use crate::{
     api::{self, StateView},
     context::Context,
+    leader::fence::config_of,
     leader_state::LeaderState,
 };
 
@@ -76,6 +83,10 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let state = status.leading.cluster.local();
     let (target_restrictions, mut of_writers) =
         Box::pin(write_block::survey_target(migration, inherited(&state, migration))).await?;
+    let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
+    if let Some(lifted) = opposite.as_ref().and_then(|task| state.cutover_in_force(task)) {
+        of_writers.extend(Box::pin(shared_locks(status.context, &state, lifted)).await?);
+    }
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
@@ -116,7 +127,6 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         migration.say("the precheck of reverse replication");
         Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?
     };
-    let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         way_back = way_back.with_name_taken(migration);
     }
@@ -132,7 +142,10 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     }
     let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat())
         .with_evidence("the write block, but not every session");
-    let mut items = [vec![data.item, statements, writers, way_back.item], review.items].concat();
+    let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
+    let others: Vec<_> = others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
+    let readers = Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
+    let mut items = [vec![data.item, statements, writers, readers, way_back.item], review.items].concat();
     items.extend(Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
     items.sort_by_key(|item| item.topic);
     let running =
@@ -152,6 +165,27 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         inventory,
         fingerprint: review.fingerprint,
     })
+}
+
+/// The fatal findings if the write block of `lifted` has account locks that another cutover needs, too.
+pub(super) async fn shared_locks(context: &Context, state: &State, lifted: &CutoverRecord) -> Result<Vec<Finding>> {
+    let migration = |record: &CutoverRecord| {
+        let Cutover { task, options, .. } = &record.cutover;
+        run::migration(context, task, &record.subtasks, options.clone(), watch::Sender::default())
+    };
+    let needs_block = |other: &CutoverRecord| {
+        let is_blocking = other.cutover.step.is_some_and(Step::precedes_commit);
+        let is_own = [&lifted.cutover.task, &lifted.opposite].contains(&&other.cutover.task);
+        !is_own && (is_blocking || state.cutover_in_force(&other.cutover.task).is_some())
+    };
+    let others: Vec<_> = state.cutovers().filter(|other| needs_block(other)).collect();
+    let (own, mut findings) = (migration(lifted)?, Vec::new());
+    for other in others {
+        let (blocks, other_blocks) = (&lifted.cutover.plan.blocks, &other.cutover.plan.blocks);
+        let other = migration(other)?;
+        findings.extend(Box::pin(write_block::shared_locks((&own, blocks), (&other, other_blocks))).await?);
+    }
+    Ok(findings)
 }
 
 /// What the cutover in the other direction has imposed on this target. Its migrated events return as programs,

@@ -26,7 +26,8 @@ pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<
     ensure!(refused.survey.item.findings[0].command.ends_with("EVENT `crm`.`sales` DISABLE;"));
 
     let attempt = shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
-    let restrictions = ["event `shop`.`slow` disabled", "event `crm`.`sales` disabled", "read_only on"];
+    let restrictions =
+        ["event `shop`.`slow` disabled", "event `crm`.`sales` disabled", "account app@% locked", "read_only on"];
     let attempt = attempt.plans(BlockKind::Server, &restrictions)?;
     let sleeping = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
     shop.has("a running event", sleeping, 1).await?;

@@ -17,8 +17,9 @@ fn only(name: &str) -> Options {
 pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'_>) -> Result<()> {
     for n_updates in [1, 2] {
         let (before, application) = (shop.counter().await?, shop.start_application("app", n_updates).await?);
-        for (kind, restriction) in [(BlockKind::Accounts, APP_LOCKED), (BlockKind::Server, "read_only on")] {
-            let attempt = shop.survey(with(kind)).await?.finds(&[])?.plans(kind, &[restriction])?;
+        let kinds = [(BlockKind::Accounts, &[APP_LOCKED][..]), (BlockKind::Server, &[APP_LOCKED, "read_only on"])];
+        for (kind, restrictions) in kinds {
+            let attempt = shop.survey(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
             let (mut watch, _) = attempt.impose().await?;
             let (n_commits, blocked) = (application.n_commits(), shop.counter().await?);
             ensure!(blocked >= before + n_commits * n_updates, "an acknowledged commit is missing");
@@ -137,7 +138,7 @@ pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(shop: &Sho
     shop.survey_as("app", Options::default(), true).await?.finds(&[61503])?;
     let attempt = shop.survey_as("app", Options::default(), false).await?;
     if shop.source.kind() == ServerKind::MySql {
-        let attempt = attempt.finds(&[])?.plans(BlockKind::Server, &["read_only on"])?;
+        let attempt = attempt.finds(&[62600])?.plans(BlockKind::Server, &["read_only on"])?;
         attempt.impose().await?;
         fails(attempt.admit_reverse().await, 61513)?;
         attempt.lift().await?;

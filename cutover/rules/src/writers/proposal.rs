@@ -18,6 +18,8 @@ pub struct Situation<'a> {
     pub named: &'a [String],
     /// The server has `super_read_only`, and no reverse task will need it off.
     pub keeps_super_read_only: bool,
+    /// The server has ACCOUNT LOCK.
+    pub has_account_locks: bool,
 }
 
 /// The effect of one kind of block.
@@ -29,6 +31,9 @@ pub struct Proposal<'a> {
     pub writers: Vec<&'a Login>,
     /// The unlocked accounts that can still write to migrated tables.
     pub passing: Vec<&'a Login>,
+    /// The accounts that may be the application's, and can write again after a restart of the server, because only
+    /// `read_only` or `super_read_only` stops them.
+    pub unlocked: Vec<&'a Login>,
     /// The sessions that use migrated tables and can still write to them, each with its account.
     pub intruders: Vec<(&'a ServerSession, &'a Login)>,
     /// The sessions of dropped accounts that use migrated tables and may still write to them.
@@ -67,8 +72,9 @@ impl<'a> Situation<'a> {
             Class::Administrator => self.is_named(it),
             Class::Own | Class::System => false,
         };
-        // These locks do not rely on `super_read_only`, because a reverse task can be started later.
-        let needs_lock = |it: &Login| is_selected(it) && (!is_read_only || it.passes_read_only);
+        // Only a lock survives a restart of the server, and a rollback switches `super_read_only` off.
+        let needs_lock =
+            |it: &Login| is_selected(it) && (self.has_account_locks || !is_read_only || it.passes_read_only);
         // The privileges with which DM imposes the block let its own account pass `read_only`.
         let is_stopped = |it: &Login| {
             is_selected(it)
@@ -84,6 +90,11 @@ impl<'a> Situation<'a> {
         let locks: Vec<&Login> = self.logins.iter().filter(|it| needs_lock(it) && !it.is_locked).collect();
         let writers = self.logins.iter().filter(|it| is_selected(it) || (is_stopped(it) && is_suspected(it)));
         let is_undecided = |it: &&Login| self.named.is_empty() && it.class == Class::Administrator && !is_stopped(it);
+        let may_be_application = |it: &Login| {
+            is_selected(it)
+                || is_suspected(it)
+                || (self.named.is_empty() && it.class == Class::Administrator && !it.is_built_in())
+        };
         // The privileges of a dropped account are unknown, so it may pass `read_only`.
         let stops_all = is_read_only && self.keeps_super_read_only;
         let mut proposal = Proposal {
@@ -91,6 +102,7 @@ impl<'a> Situation<'a> {
             locks,
             writers: writers.collect(),
             passing: active().filter(|it| !is_stopped(it)).collect(),
+            unlocked: active().filter(|it| is_stopped(it) && !needs_lock(it) && may_be_application(it)).collect(),
             intruders: seen.iter().copied().filter(|(_, it)| !is_stopped(it)).collect(),
             stops_nobody: !has_application && active().next().is_some() && !active().any(is_stopped),
             orphans: self
@@ -159,7 +171,15 @@ mod tests {
     }
 
     fn situation<'a>(footprint: &'a Footprint, logins: &'a [Login], sessions: &'a [ServerSession]) -> Situation<'a> {
-        Situation { footprint, logins, sessions, others: &[], named: &[], keeps_super_read_only: false }
+        Situation {
+            footprint,
+            logins,
+            sessions,
+            others: &[],
+            named: &[],
+            keeps_super_read_only: false,
+            has_account_locks: true,
+        }
     }
 
     #[test]
@@ -203,6 +223,26 @@ mod tests {
         assert_eq!(orphans(&[], false, BlockKind::Accounts), "");
     }
 
+    #[test]
+    fn an_account_that_a_restart_would_admit_is_reported() {
+        let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
+        let logins = [
+            login("app@%", Class::Application),
+            login("admin@%", Class::Administrator),
+            login("root@%", Class::Administrator),
+        ];
+        let (of_root, named) = ([session("root", "shop")], ["app".to_owned()]);
+        let idle = Situation { keeps_super_read_only: true, ..situation(&footprint, &logins, &[]) };
+        let unlocked = |situation: Situation<'_>| {
+            situation.propose(BlockKind::Server).unlocked.iter().map(|it| it.account.user.as_str()).collect::<String>()
+        };
+        assert_eq!(unlocked(idle), "admin");
+        let decided = Situation { named: &named, ..idle };
+        assert_eq!(unlocked(decided), "");
+        assert_eq!(unlocked(Situation { sessions: &of_root, ..decided }), "root");
+        assert_eq!(unlocked(Situation { has_account_locks: false, ..decided }), "app");
+    }
+
     /// One account with one session, in every combination.
     #[test]
     fn a_writer_that_is_seen_is_stopped_or_reported_and_only_the_application_is_locked() {
@@ -219,7 +259,15 @@ mod tests {
                 [ServerSession { user: "u".into(), schema, command: "Sleep".into(), ..ServerSession::default() }];
             let (named, others) = (Vec::from_iter(is_named.then(|| "u@%".to_owned())), ["crm".to_owned()]);
             let (footprint, logins, sessions, others, named) = (&footprint, &logins, &sessions, &others, &named);
-            let situation = Situation { footprint, logins, sessions, others, named, keeps_super_read_only };
+            let situation = Situation {
+                footprint,
+                logins,
+                sessions,
+                others,
+                named,
+                keeps_super_read_only,
+                has_account_locks: true,
+            };
             let found = situation.propose(if is_server { BlockKind::Server } else { BlockKind::Accounts });
 
             let (locks, ends, case) = (!found.locks.is_empty(), !found.writers.is_empty(), (class, bits));
@@ -232,6 +280,9 @@ mod tests {
             assert_eq!(!found.intruders.is_empty(), is_writer && is_seen && !is_stopped, "{case:?}");
             assert_eq!(found.stops_nobody, is_writer && !is_locked && !locks && !is_read_only, "{case:?}");
             assert!(class != Class::Application || !writes || is_stopped, "{case:?}");
+            assert!(class != Class::Application || !writes || locks || is_locked, "{case:?}");
+            let is_reported = !found.unlocked.is_empty() || !found.intruders.is_empty();
+            assert!(!(is_writer && is_seen) || locks || is_locked || is_reported, "{case:?}");
             assert!(class != Class::Administrator || is_seen || is_named || !ends, "{case:?}");
             assert_eq!(!found.stopped_others.is_empty(), is_server || (locks && uses_others), "{case:?}");
         }

@@ -48,7 +48,13 @@ impl ServerSession {
     pub fn is_client(&self) -> bool {
         !self.is_ending()
             && !matches!(self.user.as_str(), "system user" | "event_scheduler" | "unauthenticated user")
-            && !matches!(self.command.as_str(), "Connect" | "Daemon" | "Binlog Dump" | "Binlog Dump GTID")
+            && !matches!(self.command.as_str(), "Connect" | "Daemon")
+            && !self.reads_binlog()
+    }
+
+    /// Whether it sends the binlog to a replica or another client.
+    pub fn reads_binlog(&self) -> bool {
+        matches!(self.command.as_str(), "Binlog Dump" | "Binlog Dump GTID")
     }
 
     /// Whether it may be executing an event of `definer` (`user@host`). The thread of an event has the command

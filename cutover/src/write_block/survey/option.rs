@@ -41,6 +41,7 @@ impl<'a> BlockOption<'a> {
             this.check_fitness(site);
             this.is_unfit = !this.findings.is_empty();
             this.check_others(site);
+            this.check_restart(site);
         }
         this.check_privileges(site);
         this
@@ -110,7 +111,7 @@ impl<'a> BlockOption<'a> {
         if site.user.facts.is_tidb && self.block.kind == BlockKind::Server {
             add(BlockProblem::IgnoresReadOnly);
         }
-        if !site.has_account_locks && !self.proposal.locks.is_empty() {
+        if !site.situation.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
             add(BlockProblem::NoLocks { side: side(), accounts });
         }
@@ -147,6 +148,15 @@ impl<'a> BlockOption<'a> {
         let accounts = short_list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
         if !accounts.is_empty() {
             self.findings.push(BlockProblem::Omitted { side: side(), accounts }.to_finding(Severity::Warning));
+        }
+    }
+
+    fn check_restart(&mut self, site: &Site<'_>) {
+        let unlocked = || self.proposal.unlocked.iter().map(|login| &login.account);
+        if !self.is_unfit && unlocked().next().is_some() {
+            let problem = BlockProblem::Transient { side: site.source.side(), accounts: short_list(unlocked()) };
+            let finding = problem.to_finding(Severity::Blocks).about(unlocked());
+            self.findings.push(finding);
         }
     }
 
