@@ -4,7 +4,7 @@
 //! - [`checklist`] finds out whether the application can run on the target.
 //! - [`write_block`] stops the application's writes to the sources.
 //! - [`proof`] establishes that the target has the sources' rows.
-//! - [`reverse`] plans reverse replication.
+//! - [`reverse`] plans reverse replication, and judges its health.
 //! - [`repair`] rolls back by comparison, with the help of the first three.
 //!
 //! The first three do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and

@@ -6,6 +6,7 @@
 
 mod advice;
 mod files;
+mod health;
 mod plan;
 mod problem;
 mod readiness;
@@ -13,5 +14,6 @@ mod readiness;
 pub use self::{
     advice::{Loss, changefeed_advice, possible_loss, target_position},
     files::task_file,
-    plan::{WayBack, check_late_start, plan, swap_sides},
+    health::Trouble,
+    plan::{WayBack, check_late_start, incomparability, plan, swap_sides},
 };

@@ -8,6 +8,9 @@ use crate::{
 /// Workers report twice a second, so one without a report for this long may hang.
 pub const SILENCE_MS: i64 = 3_000;
 
+/// A busy source is never exactly in sync, so a lag up to this counts as caught up.
+pub const CAUGHT_UP_SECONDS: i64 = 5;
+
 /// A phase or a condition, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {

@@ -87,7 +87,7 @@ fn expect(way: &WayBack, findings: &[(Severity, u32)], has_task: bool) -> Result
 /// Leaves the servers ready for a reverse task.
 async fn printed_grants_are_enough(pair: &Pair) -> Result<()> {
     pair.source.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
-    expect(&pair.plan(Reverse::Never).await?, &[], true)?;
+    expect(&pair.plan(Reverse::Never).await?, &[(Warning, 62611), (Warning, 62611)], true)?;
     expect(&pair.plan(Reverse::Required).await?, &[(Fatal, 61575), (Fatal, 61575)], false)?;
     let way = pair.plan(Reverse::IfPossible).await?;
     expect(&way, &[(Blocks, 61575), (Blocks, 61575)], false)?;
@@ -117,6 +117,7 @@ async fn the_way_back_of_mariadb() -> Result<()> {
     printed_grants_are_enough(&pair).await?;
     the_task_inherits_rules_and_settings(&pair).await?;
     a_late_start_is_checked(&pair).await?;
+    what_a_worker_would_refuse_is_found(&pair).await?;
     obstacles_are_named(&pair).await?;
 
     let migration = pair.migration("", "", Reverse::Never)?;
@@ -171,6 +172,27 @@ async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
+/// Also with the precheck switched off.
+async fn what_a_worker_would_refuse_is_found(pair: &Pair) -> Result<()> {
+    let migration = pair.migration("", "ignore-checking-items: [all]", Reverse::IfPossible)?;
+    pair.source.execute_as_root(&["ALTER TABLE app.t ENGINE=MyISAM", "ALTER TABLE app.history ENGINE=MyISAM"]).await?;
+    expect(&pair.plan(Reverse::Required).await?, &[(Fatal, 62610)], false)?;
+    let way = plan(&migration, &[]).await?;
+    expect(&way, &[(Warning, 62610)], false)?;
+    ensure!(way.item.summary.contains("`compare`"), "{way:?}");
+    // The excluded table stays MyISAM.
+    pair.fix(&way, Some(0)).await?;
+    let way = plan(&migration, &[]).await?;
+    expect(&way, &[], true)?;
+    ensure!(way.item.summary.contains("`reverse`"), "{way:?}");
+
+    pair.target.execute_as_root(&["ALTER TABLE app.t ADD twice INT AS (2 * id)"]).await?;
+    expect(&plan(&migration, &[]).await?, &[], true)?;
+    pair.target.execute_as_root(&["ALTER TABLE app.t DROP twice, ADD note INT"]).await?;
+    expect(&plan(&migration, &[]).await?, &[(Blocks, 62612)], false)?;
+    pair.target.execute_as_root(&["ALTER TABLE app.t DROP note"]).await
+}
+
 async fn obstacles_are_named(pair: &Pair) -> Result<()> {
     let filter = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}";
     let merge = "routes: {r: {schema-pattern: 'app*', target-schema: app}}";
@@ -183,6 +205,8 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
             expect(&plan(&pair.migration(instance, section, reverse)?, &[]).await?, findings, false)?;
         }
     }
+    let filtered = plan(&pair.migration("filter-rules: [f]", filter, Reverse::IfPossible)?, &[]).await?;
+    ensure!(filtered.item.summary.contains("only the method `discard`"), "{filtered:?}");
     let migration = pair.migration("", "", Reverse::IfPossible)?;
     expect(&plan(&migration, &["a reason".to_owned()]).await?, &[(Blocks, 61576)], false)?;
     expect(&plan(&migration, &[]).await?.with_name_taken(&migration), &[(Blocks, 61578)], false)?;

@@ -1,4 +1,5 @@
-//! Decides whether a cutover has a reverse task, and reports that as the checklist item Rollback.
+//! Decides whether a cutover has a reverse task, and reports in the checklist item Rollback which method a rollback will
+//! have.
 
 use dm_config::SecretKey;
 use dm_cutover_machine::{
@@ -19,13 +20,18 @@ use dm_mysql::inspector::Inspector;
 use dm_rules::{block_allow::is_meta_schema, online_ddl::TableKind};
 
 use crate::{
-    Failure, Inventory, Migration, Result, Source,
+    Failure, Inventory, Migration, Result, Source, repair,
     reverse::{
         files,
         problem::{Obstacle, ReverseProblem},
         readiness::{self, Candidate, Privileges},
     },
 };
+
+/// What a rollback will do without a reverse task.
+const COMPARE: &str =
+    "A rollback will use the method `compare`: it loses nothing, and pauses writes while it compares all rows.";
+const DISCARD: &str = "A rollback will have only the method `discard`, which loses the writes to the target.";
 
 /// The result of [`plan`].
 #[derive(Debug)]
@@ -49,6 +55,27 @@ pub async fn plan(
     irreversible: &[String],
     key: Option<&SecretKey>,
 ) -> Result<WayBack> {
+    let mut way = Box::pin(plan_task(migration, inventory, irreversible, key)).await?;
+    if way.task.is_some() && migration.options.reverse != Reverse::Never {
+        return Ok(way);
+    }
+    let is_comparable = Box::pin(incomparability(migration, inventory, key)).await?.is_none();
+    let source = migration.sources.first().filter(|_| is_comparable);
+    way.item.summary = format!("{} {}", way.item.summary, if is_comparable { COMPARE } else { DISCARD });
+    // The fix of a finding that blocks brings the reverse task back, so the comparison may never be needed.
+    if let Some(source) = source.filter(|_| way.item.severity() <= Some(Severity::Warning)) {
+        let lacking = Box::pin(readiness::of_comparison(migration, source, inventory)).await?;
+        way.item.findings.extend(lacking.into_iter().map(|obstacle| finding(Severity::Warning, obstacle)));
+    }
+    Ok(way)
+}
+
+async fn plan_task(
+    migration: &Migration,
+    inventory: &Inventory,
+    irreversible: &[String],
+    key: Option<&SecretKey>,
+) -> Result<WayBack> {
     let refused = |problem: ReverseProblem| Ok(WayBack::refused(migration, vec![(problem, String::new())]));
     let mut target = migration.connect_target().await?;
     if target.facts().is_tidb {
@@ -67,6 +94,12 @@ pub async fn plan(
         Err(problem) => return refused(problem),
     };
 
+    // Under `Never`, the operator can still convert the tables before a late start.
+    if migration.options.reverse != Reverse::Never
+        && let Some(obstacle) = readiness::of_engines(source, inventory)
+    {
+        return Ok(WayBack::refused(migration, vec![obstacle]));
+    }
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
         Ok(task) => task,
         Err(reason) => return refused(ReverseProblem::Precheck { reason }),
@@ -83,7 +116,7 @@ pub async fn plan(
         warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
         if obstacles.is_empty() {
             obstacles = match Candidate::parse(&task.task_file, &task.source_file, key) {
-                Ok(candidate) => Box::pin(candidate.precheck()).await?,
+                Ok(candidate) => Box::pin(candidate.precheck_with_tables()).await?,
                 Err(problem) => vec![(problem, String::new())],
             };
         }
@@ -92,6 +125,21 @@ pub async fn plan(
         return Ok(WayBack::refused(migration, obstacles));
     }
     Ok(WayBack { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
+}
+
+/// Why the task can never be rolled back by comparison. The item Rollback and the rollback itself both ask this.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn incomparability(
+    migration: &Migration,
+    inventory: &Inventory,
+    key: Option<&SecretKey>,
+) -> Result<Option<Failure>> {
+    match repair::ineligibility(migration, inventory) {
+        Some(finding) => Ok(Some(Failure(vec![finding]))),
+        None => Ok(Box::pin(swap_sides(migration, key)).await?.err()),
+    }
 }
 
 /// The files of a task with the sides of `migration` swapped. A rollback by comparison never starts it, but learns from
@@ -131,6 +179,7 @@ pub async fn check_late_start(
     let (inventory, do_dbs) = (Box::pin(Inventory::read(migration)).await?, &candidate.subtask.block_allow_list.do_dbs);
     let privileges = Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
     obstacles.extend(privileges.for_task);
+    obstacles.extend(readiness::of_engines(source, &inventory));
     if obstacles.is_empty() {
         // The precheck would notice it, too, but the task may have switched that off.
         if !readiness::has_binlog(&mut target, start).await? {
@@ -150,7 +199,9 @@ impl WayBack {
         }
         let name = reverse_name(migration.task.as_str());
         let command = format!("dmctl stop-task {}", shell_word(&name));
-        Self::refused(migration, vec![(ReverseProblem::NameTaken { name }, command)])
+        let mut way = Self::refused(migration, vec![(ReverseProblem::NameTaken { name }, command)]);
+        way.item.summary = format!("{} {COMPARE}", way.item.summary);
+        way
     }
 
     fn refused(migration: &Migration, obstacles: Vec<Obstacle>) -> Self {
@@ -162,10 +213,8 @@ impl WayBack {
         };
         let findings = obstacles.into_iter().filter_map(|it| Some(finding(severity(&it.0)?, it))).collect();
         let summary = match migration.options.reverse {
-            Reverse::Never => "No reverse task, as requested. It cannot be added later.",
-            Reverse::IfPossible | Reverse::Required => {
-                "No reverse task: writes to the target will not reach the source."
-            }
+            Reverse::Never => "No reverse task, as requested, and it cannot be added later.",
+            Reverse::IfPossible | Reverse::Required => "No reverse task.",
         };
         Self { item: Item::new(Topic::Rollback, summary, findings), task: None }
     }
@@ -184,7 +233,8 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
         return "No reverse task, as requested. `dmctl cutover reverse TASK` can add it later.".to_owned();
     }
     let name = reverse_name(migration.task.as_str());
-    let mut text = format!("Task {name} will replicate the target's changes back to the source.");
+    let mut text =
+        format!("A rollback will use the method `reverse`: task {name} replicates the target's changes to the source.");
     if !inverse.foreign.is_empty() {
         text += &format!(" It leaves out what did not come from the source: {}.", short_list(&inverse.foreign));
     }

@@ -24,6 +24,8 @@ pub(crate) enum ReverseProblem {
     IgnoredColumns { column: String },
     #[error("there is no reverse task, because the task's filters leave out rows or changes of {table}")]
     FilteredRows { table: TableName },
+    #[error("there is no reverse task, because DM does not replicate into tables without transactions: {tables}")]
+    NoTransactions { tables: String },
     #[error("the reverse task cannot replicate from the target, where {violation}")]
     TargetSetting { violation: Violation, advice: String },
     #[error("DM's user in {server} lacks privileges for the reverse task{}", restricted(*.provider))]
@@ -38,6 +40,10 @@ pub(crate) enum ReverseProblem {
     Precheck { reason: String },
     #[error("DM's user in the target lacks privileges for the cutover that goes back")]
     UnprivilegedLater,
+    #[error("DM's user in {server} lacks privileges for a rollback by comparison")]
+    UnprivilegedRepair { server: String },
+    #[error("the reverse task would stop at the first change of a table in the former source: {reason}")]
+    WouldStop { reason: String },
     #[error("the reverse task must start at {start}, and the target has purged that binlog")]
     Purged { start: String },
 }
@@ -47,7 +53,8 @@ fn restricted(provider: Option<Provider>) -> String {
 }
 
 impl ReverseProblem {
-    /// Whether this kind of migration never has a reverse task.
+    /// Whether the problem belongs to the kind of migration or to the application's schema, so that a cutover does
+    /// without a reverse task unless the operator requires one.
     pub(crate) fn is_inherent(&self) -> bool {
         match self {
             Self::TiDb
@@ -55,7 +62,8 @@ impl ReverseProblem {
             | Self::SeveralSources { .. }
             | Self::NotInvertible(_)
             | Self::IgnoredColumns { .. }
-            | Self::FilteredRows { .. } => true,
+            | Self::FilteredRows { .. }
+            | Self::NoTransactions { .. } => true,
             Self::TargetSetting { .. }
             | Self::Unprivileged { .. }
             | Self::Irreversible { .. }
@@ -63,6 +71,8 @@ impl ReverseProblem {
             | Self::NameTaken { .. }
             | Self::Precheck { .. }
             | Self::UnprivilegedLater
+            | Self::UnprivilegedRepair { .. }
+            | Self::WouldStop { .. }
             | Self::Purged { .. } => false,
         }
     }
@@ -76,6 +86,10 @@ impl Coded for ReverseProblem {
                 "`dmctl rollback TASK` will compare all rows, and pause writes for that long. The cutover's report has a TiCDC command that avoids this.",
             ),
             Self::CopyOnly => (61571, "`dmctl rollback TASK` will compare all rows, and pause writes for that long."),
+            Self::NoTransactions { .. } => (
+                62610,
+                "No action is needed. For a reverse task, and so a rollback with a short outage, convert these tables in the source. The statements block writes to each table while they copy it.",
+            ),
             Self::SeveralSources { .. }
             | Self::NotInvertible(_)
             | Self::IgnoredColumns { .. }
@@ -93,6 +107,8 @@ impl Coded for ReverseProblem {
             Self::NameTaken { .. } => (61578, "Stop that task, or add `--no-reverse`."),
             Self::Precheck { .. } => (61579, "Remove the cause, or add `--no-reverse`."),
             Self::UnprivilegedLater => (61580, "Grant them in the target before you go back."),
+            Self::UnprivilegedRepair { .. } => (62611, "Grant them there before you roll back."),
+            Self::WouldStop { .. } => (62612, "Give the table the same columns on both sides, or add `--no-reverse`."),
             Self::Purged { .. } => (61581, "`dmctl rollback TASK` works without the binlog: it compares all rows."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -2,15 +2,17 @@
 
 use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover_machine::options::BlockKind;
+use dm_ddl::{SqlMode, is_not_transactional, table::parse_create};
 use dm_model::{
     Flavor, Location, SourceId,
     dump::Summary,
     error::{Chain, Report},
+    human::short_list,
     privilege::{Databases, Duty},
     server::check::{self, Fix, Violation},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
-use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingCode, FindingLimits, progress::Prechecks};
+use dm_precheck::{CheckState, Checkpoints, DumpReader, Finding, FindingCode, FindingLimits, progress::Prechecks};
 use dm_rules::pattern::grant_pattern;
 use futures::{FutureExt, future::BoxFuture};
 
@@ -30,6 +32,48 @@ pub(crate) async fn of_servers(
     let is_replica = source.replica_channels().await?.is_some_and(|channels| !channels.is_empty());
     obstacles.extend(is_replica.then(|| (ReverseProblem::Replica, String::new())));
     Ok(obstacles)
+}
+
+/// The source tables to which a worker would refuse to write, with the statements that convert them.
+pub(crate) fn of_engines(source: &Source, inventory: &Inventory) -> Option<Obstacle> {
+    let is_refused = |create_sql: &str| {
+        let engine = parse_create(create_sql, SqlMode::default()).ok().and_then(|(.., table_def)| table_def.engine);
+        engine.as_deref().is_some_and(is_not_transactional)
+    };
+    let shards = inventory.tables.values().flat_map(|table| &table.shards);
+    let tables: Vec<_> = shards.filter(|shard| is_refused(&shard.create_sql)).map(|shard| &shard.name).collect();
+    let statements = tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE=InnoDB;")).collect();
+    obstacle(ReverseProblem::NoTransactions { tables: short_list(&tables) }, &source.address(), statements)
+}
+
+/// What DM's users lack for a rollback by comparison.
+pub(crate) async fn of_comparison(
+    migration: &Migration,
+    source: &Source,
+    inventory: &Inventory,
+) -> Result<Vec<Obstacle>> {
+    let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
+    let (writer, blocker) = (server.grants().await?, target.grants().await?);
+    let (mut in_source, mut in_target) =
+        (Databases::default().with_meta_schema(&source.config.meta_schema), Databases::default());
+    for table in inventory.tables.values() {
+        in_target.names.insert(table.name.schema.clone());
+        in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
+    }
+    let mut to_write = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
+    to_write.extend((migration.options.block == Some(BlockKind::Server)).then_some(Duty::OverrideReadOnly));
+    let mut to_block = Vec::new();
+    if migration.options.block != Some(BlockKind::External) {
+        to_block.extend(Duty::to_block_accounts(blocker.platform()));
+    }
+    let lacking = [
+        (source.address(), writer.statements_for(&to_write, &in_source)),
+        (migration.target_address(), blocker.statements_for(&to_block, &in_target)),
+    ];
+    let unprivileged = |(address, grants): (Address, Vec<String>)| {
+        obstacle(ReverseProblem::UnprivilegedRepair { server: address.to_string() }, &address, grants)
+    };
+    Ok(lacking.into_iter().filter_map(unprivileged).collect())
 }
 
 /// Whether the file of `start` has not been purged.
@@ -105,8 +149,8 @@ impl Privileges {
     }
 }
 
-fn obstacle(problem: ReverseProblem, server: &Address, grants: Vec<String>) -> Option<Obstacle> {
-    (!grants.is_empty()).then(|| (problem, server.script(grants)))
+fn obstacle(problem: ReverseProblem, server: &Address, statements: Vec<String>) -> Option<Obstacle> {
+    (!statements.is_empty()).then(|| (problem, server.script(statements)))
 }
 
 /// A reverse task as the master will read it.
@@ -127,16 +171,41 @@ impl Candidate {
         parsed.map_err(|error| ReverseProblem::Precheck { reason: Chain(&error).to_string() })
     }
 
-    /// The failures, except for the source's triggers, which the cutover drops.
+    /// What would fail the start of the task.
     pub(crate) async fn precheck(&self) -> Result<Vec<Obstacle>> {
-        let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
-        let (task, subtasks) = (&self.task, std::slice::from_ref(&self.subtask));
-        let result = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump).await;
-        let result = result.map_err(|unreachable| unreachable.error)?;
-        let findings = result.checks().iter().flat_map(|check| &check.findings);
-        let failures = findings.filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
-        Ok(failures.map(|it| (ReverseProblem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
+        Ok(failures(&self.findings(&self.task).await?))
     }
+
+    /// As [`precheck`](Self::precheck), and what would stop a task that starts with the tables as they are now.
+    pub(crate) async fn precheck_with_tables(&self) -> Result<Vec<Obstacle>> {
+        let mut findings = self.findings(&self.task).await?;
+        let mut obstacles = failures(&findings);
+        // `ignore-checking-items` switches the precheck off, but not the worker's refusals.
+        if !self.task.ignore_checking_items.is_empty() {
+            let mut task = self.task.clone();
+            task.ignore_checking_items.clear();
+            findings = self.findings(&task).await?;
+        }
+        let refusals = findings.into_iter().filter(|finding| finding.code.stops_replication());
+        obstacles
+            .extend(refusals.map(|finding| (ReverseProblem::WouldStop { reason: finding.short_error }, String::new())));
+        Ok(obstacles)
+    }
+
+    async fn findings(&self, task: &TaskConfig) -> Result<Vec<Finding>> {
+        let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
+        let subtasks = std::slice::from_ref(&self.subtask);
+        let checked = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump);
+        let result = Box::pin(checked).await.map_err(|unreachable| unreachable.error)?;
+        Ok(result.checks().iter().flat_map(|check| check.findings.clone()).collect())
+    }
+}
+
+/// Without the source's triggers, which the cutover drops.
+fn failures(findings: &[Finding]) -> Vec<Obstacle> {
+    let failures =
+        findings.iter().filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
+    failures.map(|it| (ReverseProblem::Precheck { reason: it.short_error.clone() }, String::new())).collect()
 }
 
 /// A reverse task is incremental, so its precheck reads no dump.

@@ -2,11 +2,8 @@
 
 use dm_proto::{
     pb::{self, DetachedState, Stage, sub_task_status::Status},
-    state::{SILENCE_MS, State},
+    state::{CAUGHT_UP_SECONDS, SILENCE_MS, State},
 };
-
-/// A busy source is never exactly in sync, so a lag up to this counts as caught up.
-const CAUGHT_UP_SECONDS: i64 = 5;
 
 /// What the master knows besides the worker's report.
 #[derive(Debug, Clone, Copy)]

@@ -48,10 +48,7 @@ pub(in crate::cutover) struct Comparison {
 /// Why the task of `forward` can never be rolled back by comparison.
 pub(in crate::cutover) async fn obstacle(context: &Context, forward: &Migration) -> Result<Option<Failure>> {
     let inventory = Box::pin(Inventory::read(forward)).await?;
-    match repair::ineligibility(forward, &inventory) {
-        Some(finding) => Ok(Some(Failure(vec![finding]))),
-        None => Ok(Box::pin(reverse::swap_sides(forward, context.secret_key.as_ref())).await?.err()),
-    }
+    Box::pin(reverse::incomparability(forward, &inventory, context.secret_key.as_ref())).await
 }
 
 /// The only subtask of the rollback's record: the target of `record` as a source.
