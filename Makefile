@@ -268,6 +268,7 @@ release: setup
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
 ## Test: Check the dashboards and alerts with Prometheus
 monitoring: setup build
+	@promtool test rules tests/prometheus/alerts.yml
 	@$(BIN)/dm-demo --rows 5000 --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/move/install.md.

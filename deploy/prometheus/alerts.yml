@@ -111,6 +111,14 @@ groups:
         labels: {level: warning}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value | humanizeDuration }} behind."
+      - alert: DM_reverse_task_unhealthy
+        expr: max by (task) (dm_master_reverse_task_state) > 0
+        for: 5m
+        labels: {level: critical}
+        annotations:
+          summary: >-
+            Task {{ $labels.task }}: reverse replication is {{ if eq $value 2.0 }}broken{{ else }}behind{{ end }}, so the former source lacks writes.
+            See `dmctl cutover status {{ $labels.task }}`.
       - alert: DM_rows_diverged
         expr: increase(dm_syncer_diverged_rows_total[10m]) > 0
         labels: {level: critical}

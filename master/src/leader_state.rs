@@ -8,6 +8,7 @@ pub mod placements;
 pub mod progress;
 pub mod proxies;
 pub mod report;
+pub(crate) mod reverse_tasks;
 pub mod sessions;
 pub mod statuses;
 pub(crate) mod subtask_status;

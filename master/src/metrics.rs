@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dm_cutover::reverse::Trouble;
 use dm_model::{TaskName, WorkerStage};
 use dm_raft::node::NodeStats;
 use dm_runtime::metrics::{CpuUsage, Metrics};
@@ -44,6 +45,11 @@ struct OutcomeLabel {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TypeLabel {
     r#type: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TaskLabel {
+    task: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -96,6 +102,7 @@ struct Inner {
     placements: Family<ReasonLabel, Counter>,
     workers_draining: Gauge,
     sources_unplaced: Gauge,
+    reverse_task_state: Family<TaskLabel, Gauge>,
     cluster_version: Gauge,
     epoch: Family<SubtaskLabel, Gauge>,
     webhook_requests: Family<OutcomeLabel, Counter>,
@@ -167,6 +174,11 @@ impl MasterMetrics {
             );
             registry.register("master_workers_draining", "workers that are being drained", m.workers_draining.clone());
             registry.register("master_sources_unplaced", "sources without a worker", m.sources_unplaced.clone());
+            registry.register(
+                "master_reverse_task_state",
+                "reverse replication of a task that was cut over, 0: current or not in use, 1: behind, 2: broken",
+                m.reverse_task_state.clone(),
+            );
             registry.register("epoch", "current epoch (fencing token) of a subtask", m.epoch.clone());
             registry.register(
                 "failover_seconds",
@@ -330,7 +342,21 @@ impl MasterMetrics {
         }
     }
 
+    /// Only the leader shows them. `cutovers`: each task that was cut over, with the trouble of its reverse task.
+    pub(crate) fn show_reverse_tasks(&self, cutovers: Vec<(TaskName, Option<Trouble>)>) {
+        self.inner.reverse_task_state.clear();
+        for (task, trouble) in cutovers {
+            let value = match trouble {
+                None => 0,
+                Some(Trouble::Behind { .. }) => 1,
+                Some(Trouble::Broken { .. }) => 2,
+            };
+            self.inner.reverse_task_state.get_or_create(&TaskLabel { task: task.to_string() }).set(value);
+        }
+    }
+
     pub fn hide_workers(&self) {
+        self.inner.reverse_task_state.clear();
         self.inner.ddl_state.clear();
         self.inner.worker_state.clear();
         self.inner.epoch.clear();

@@ -58,6 +58,16 @@ words! {
 }
 
 impl pb::CutoverStatus {
+    /// Whether the reverse task needs an operator before it brings the former source up to date.
+    pub fn is_reverse_broken(&self) -> bool {
+        self.reverse_trouble.as_ref().is_some_and(pb::CutoverFinding::blocks)
+    }
+
+    /// What was found during the cutover and since, and what is wrong with the reverse task now.
+    pub fn all_findings(&self) -> impl Iterator<Item = &pb::CutoverFinding> {
+        self.findings.iter().chain(&self.reverse_trouble)
+    }
+
     /// `None` unless the cutover is being undone, or has been.
     pub fn cause(&self) -> Option<UndoCause> {
         UndoCause::parse(&self.cause)

@@ -1,5 +1,7 @@
 //! `dmctl cutover` between MariaDB, MySQL and TiDB.
 
+#[path = "cutover/closed.rs"]
+mod closed;
 #[path = "cutover/findings.rs"]
 mod findings;
 #[path = "cutover/fixture.rs"]

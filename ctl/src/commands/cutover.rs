@@ -107,7 +107,8 @@ impl<'a> Invocation<'a> {
             }
             Some(Verb::Status(_)) => {
                 let last = self.existing().await?;
-                return self.report_with(last, |status| !has_lasting_finding(status), Detail::Full).await;
+                let is_healthy = |status: &CutoverStatus| !has_lasting_finding(status) && !status.is_reverse_broken();
+                return self.report_with(last, is_healthy, Detail::Full).await;
             }
             Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
             Some(Verb::Continue(_)) => CutoverOp::ContinueCutover,

@@ -62,10 +62,10 @@ impl Page {
     /// `commands` are the outstanding ones with their text, if the user may see it.
     pub(crate) fn report(&self, status: &CutoverStatus, commands: &[TrafficCommand], paths: &[String]) -> String {
         let checklist = status.checklist.clone().unwrap_or_default();
-        let findings = status.findings.iter().map(|finding| self.finding(2, finding));
+        let findings = status.all_findings().map(|finding| self.finding(2, finding));
         let advice = status.next_steps.iter().map(|it| self.advice(&it.msg, &it.command));
         let colour = match status.stage() {
-            _ if status.needs_decision || status.findings.iter().any(CutoverFinding::blocks) => bad,
+            _ if status.needs_decision || status.all_findings().any(CutoverFinding::blocks) => bad,
             CutoverStage::Done => good,
             CutoverStage::Undone if status.cause() == Some(UndoCause::Rehearsed) => good,
             CutoverStage::Undone => bad,

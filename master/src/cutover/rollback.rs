@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dm_cutover::{
     Failure, Source,
     proof::TaskStatus,
-    reverse::{self, Loss},
+    reverse::{self, Loss, Trouble},
 };
 use dm_cutover_machine::{
     Cause, Cutover, Event, Options,
@@ -20,7 +20,7 @@ use dm_proto::pb;
 use dm_state::{State, record::CutoverRecord};
 
 use super::{
-    evaluation::{LocalStatus, comparison},
+    evaluation::{LocalStatus, comparison, shared_locks},
     problem::DriverProblem,
     requests::{self, Move, bad, failed},
     run, way_back,
@@ -116,19 +116,23 @@ impl Plan {
             return Err(failed(DriverProblem::NotCutOver { task: task.to_owned() }.into()));
         };
         let (cutover, migration) = (&record.cutover, way_back::migration(context, &record).map_err(failed)?);
+        // Every method lifts the cutover's write block.
+        Box::pin(shared_locks(context, state, &record)).await.and_then(Failure::unless_empty).map_err(failed)?;
 
         let id =
             cutover.plan.reverse.as_ref().map(|task| SubtaskId::new(record.opposite.clone(), task.source_id.clone()));
         let config = id.and_then(|id| config_of(context, state, &id).ok());
         let status = LocalStatus { context, leading, task: &record.opposite }.status().await;
-        // A reverse task without a worker has no status. It may be about to get one, so it does not count as broken.
         let subtask = status.sources.into_iter().flat_map(|source| source.sub_task_status).next().unwrap_or_default();
         let point = cutover.commit_point.clone().unwrap_or_default();
         let loss = Box::pin(reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
         let (is_target_alive, has_reverse_task) = (loss.is_target_alive, config.is_some());
         context.cutovers.note_target(&cutover.task, cutover.id, is_target_alive);
 
-        let is_reverse_running = has_reverse_task && subtask.stage() != pb::Stage::Paused;
+        // A reverse task without a worker may be about to get one, and a comparison needs a worker, too.
+        let awaits_worker = subtask.phase() == dm_proto::state::State::NoWorker;
+        let is_broken = matches!(Trouble::of(&subtask), Some(Trouble::Broken { .. })) && !awaits_worker;
+        let is_reverse_running = has_reverse_task && subtask.stage() != pb::Stage::Paused && !is_broken;
         let mut situation = Situation { is_target_alive, is_reverse_running, is_comparable: true };
         let mut incomparable = None;
         if wanted.unwrap_or(cutover.best_method(situation)) == Method::Compare && is_target_alive {

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use super::acceptances;
 use crate::{
     context::{Context, cutovers::Sides},
-    leader_state::proxies,
+    leader_state::{proxies, reverse_tasks},
 };
 
 /// Changes whenever the status does, apart from its clocks.
@@ -50,6 +50,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         state.revocable_cutover(record.subject()).filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
     let replicating = in_force.map_or(record, |it| it.as_ref());
     let sides = context.cutovers.sides(&cutover.task, cutover.id, || sides(context, record));
+    let trouble = leading.as_ref().and_then(|leading| reverse_tasks::trouble(state, replicating, &leading.statuses));
     let mut status = pb::CutoverStatus {
         task: record.subject().to_string(),
         id: cutover.id.0,
@@ -81,6 +82,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         holds: cutover.holds.map_or(0, |it| it.attempt),
         target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
         reverse_task: if is_reversing(state, replicating) { replicating.opposite.to_string() } else { String::new() },
+        reverse_trouble: trouble.map(|trouble| finding(&trouble.to_finding(), None)),
         rollback: cutover.options.rollback.map(|method| method.as_str().to_owned()).unwrap_or_default(),
         can_roll_back: in_force.is_some(),
         target_unreachable: in_force
@@ -89,6 +91,9 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         ..Default::default()
     };
     status.summary = rollback::summary(record, &status).unwrap_or_else(|| summary(cutover, &status));
+    if status.is_reverse_broken() && !status.target_unreachable {
+        status.summary += " Reverse replication is broken.";
+    }
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
     status.next_steps = next_steps(record, &status);
     status

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::{LeaderState, now};
-use crate::{cluster::Cluster, context::Context, error::Error};
+use crate::{cluster::Cluster, context::Context, error::Error, leader_state::reverse_tasks};
 
 /// How often the gauges are updated.
 const LOOK: Duration = Duration::from_millis(500);
@@ -52,6 +52,7 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         let state = leading.cluster.local();
         context.metrics.show_workers(&state);
         context.metrics.show_locks(&state);
+        context.metrics.show_reverse_tasks(reverse_tasks::all(&state, &leading.statuses));
         let (facts, _) = leading.sessions.facts(&state, now(), context.session_ttl);
         let n_draining = facts.sessions.values().filter(|session| session.health == Health::Draining).count();
         context.metrics.show_placements(&state, n_draining);

@@ -25,7 +25,7 @@ impl Page {
             CutoverStage::Preparing | CutoverStage::Blocking | CutoverStage::Undoing => false,
         };
         let is_open = status.needs_decision || !status.outstanding_commands.is_empty();
-        if !has_moved || is_open || status.findings.iter().any(CutoverFinding::blocks) {
+        if !has_moved || is_open || status.all_findings().any(CutoverFinding::blocks) {
             return None;
         }
         // A discard undoes the cutover, whose checklist and block are then history.
@@ -42,7 +42,7 @@ impl Page {
         let of_checklist = checklist.into_iter().flat_map(|checklist| &checklist.items).flat_map(|item| &item.findings);
         let warning: String = FindingSeverity::Warning.into();
         let warnings: Vec<&CutoverFinding> =
-            status.findings.iter().chain(of_checklist.filter(|finding| finding.severity == warning)).collect();
+            status.all_findings().chain(of_checklist.filter(|finding| finding.severity == warning)).collect();
         // The pointer to the full report, an empty line and the summary follow.
         let n_free = MAX_LINES.saturating_sub(lines.len() + rest.len() + 3);
         for finding in warnings.iter().take(n_free) {

@@ -25,7 +25,9 @@ impl Cutover<'_> {
             _ if status.superseded => (Tone::Neutral, "Moved back"),
             _ if status.target_unreachable => (Tone::Bad, "Target unreachable"),
             _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
+            _ if status.is_reverse_broken() => (Tone::Bad, "Reverse task broken"),
             _ if !status.outstanding_commands.is_empty() => (Tone::Warn, "Waits for a command"),
+            _ if status.reverse_trouble.is_some() => (Tone::Warn, "Reverse task behind"),
             (CutoverStage::Preparing, _) => (Tone::Busy, "Preparing"),
             (CutoverStage::Blocking, _) => (Tone::Warn, "Writes blocked"),
             (CutoverStage::Committed, _) => (Tone::Busy, "Committed"),
@@ -63,6 +65,7 @@ impl Cutover<'_> {
         self.0.needs_decision
             || self.0.target_unreachable
             || self.has_late_writes()
+            || self.0.is_reverse_broken()
             || !self.0.outstanding_commands.is_empty()
     }
 

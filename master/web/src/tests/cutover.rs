@@ -68,6 +68,19 @@ fn only_the_button_that_says_so_discards_writes() {
 }
 
 #[test]
+fn a_reverse_task_that_is_behind_or_broken_is_shown_in_the_overview_and_the_tab() {
+    for (severity, state) in [("warning", "Reverse task behind"), ("blocks", "Reverse task broken")] {
+        let trouble = pb::CutoverFinding { severity: severity.into(), msg: "Its cause".into(), ..Default::default() };
+        let status = pb::CutoverStatus { reverse_trouble: Some(trouble), ..cutover(CutoverStage::Done, &[]) };
+        let html = tab(&frame(""), status.clone(), None);
+        assert!(html.contains(state) && html.contains("Its cause"), "{html}");
+        let html = overview::render(&frame(""), &response(Vec::new()), &[status]);
+        assert!(html.contains(state), "{html}");
+        assert_eq!(html.contains("<title>(1) Tasks"), severity == "blocks");
+    }
+}
+
+#[test]
 fn a_needed_decision_leads_the_overview_and_has_two_buttons() {
     let operations = [CutoverOp::ContinueCutover, CutoverOp::ForgetCutover];
     let stuck = pb::CutoverStatus { needs_decision: true, ..cutover(CutoverStage::Committed, &operations) };

@@ -40,7 +40,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
         }
         div.stack id="problems" {
             @if status.needs_decision { (decision(frame, cutover)) } @else { (outstanding(frame, cutover, command)) }
-            @for it in &status.findings {
+            @for it in status.all_findings() {
                 div.card.pad.problem.(checklist::finding_tone(it)) data-finding=(it.code) { (finding(frame, it)) }
             }
         }
@@ -54,7 +54,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
         div.pad.stack data-cutover=(state) {
             p.message { (ui::prose(&status.summary)) }
             @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) { p { (ui::prose(&it.msg)) } }
-            @for it in &status.findings { (finding(frame, it)) }
+            @for it in status.all_findings() { (finding(frame, it)) }
             details { summary { "Steps and report" } div.columns { (step_list(status)) (report::evidence(frame, cutover)) } }
         }
     };
@@ -78,6 +78,7 @@ fn title(cutover: Cutover) -> &'static str {
         _ if cutover.0.superseded => "The application has moved back",
         _ if cutover.has_late_writes() => "Somebody has written to the former source",
         _ if cutover.0.target_unreachable => "The target does not answer",
+        CutoverStage::Done if cutover.0.is_reverse_broken() => "Reverse replication is broken",
         CutoverStage::Done if cutover.0.is_rollback() => "The former source is open for writes",
         CutoverStage::Undone if cutover.0.is_rollback() => "The rollback was undone",
         _ if cutover.0.is_rollback() => "The rollback is running",
