@@ -8,7 +8,7 @@ use dm_cutover_rules::counter::Counter;
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
 
-use crate::{Inventory, Migration, Result, proof::counters};
+use crate::{Blockers, Inventory, Migration, Result, proof::counters};
 
 /// Tells the readers of the former source's binlog that the statement is DM's.
 const MARK: &str = "/* dm:rollback */";
@@ -35,7 +35,8 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
     let own = counters::read(session, source_names).await?;
     for (name, in_target, counter) in counted {
         if let Some(next) = used.get(in_target).copied().filter(|next| Some(next) > own.get(name)) {
-            migration.say(format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}"));
+            let wait = format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}");
+            migration.say_held_up(wait, Blockers::Sources);
             session.execute(&format!("{MARK} {}", counter.raise(name, next))).await?;
         }
     }

@@ -125,15 +125,30 @@ impl Comparison {
         }
         let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;
         let mut session = session::target(run).await?;
-        Box::pin(self.repair.begin(&self.forward, &mut session, block, &BTreeSet::new())).await?;
+        naming_blockers(
+            &self.forward,
+            Box::pin(self.repair.begin(&self.forward, &mut session, block, &BTreeSet::new())),
+        )
+        .await?;
         let worker = worker(run.context, &self.record)?;
-        Box::pin(self.repair.first_pass(&self.forward, &mut session, &worker)).await.map(drop)
+        naming_blockers(&self.forward, Box::pin(self.repair.first_pass(&self.forward, &mut session, &worker)))
+            .await
+            .map(drop)
     }
 
     /// [`Step::Drain`]. `session` is the fenced one on the former source.
     pub(in crate::cutover) async fn finish(&mut self, run: &Run<'_>, session: &mut Inspector) -> Result<()> {
         let worker = worker(run.context, &self.record)?;
-        Box::pin(self.repair.finish(&self.forward, session, &worker)).await.map(drop)
+        naming_blockers(&self.forward, Box::pin(self.repair.finish(&self.forward, session, &worker))).await.map(drop)
+    }
+}
+
+/// The driver names the blockers only of the rollback's own waits, and the repair waits in the name of `forward`.
+async fn naming_blockers<T>(forward: &Migration, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        never = Box::pin(dm_cutover::name_blockers(forward)) => match never {},
     }
 }
 
