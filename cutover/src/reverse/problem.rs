@@ -1,4 +1,4 @@
-//! The reasons why there is no reverse task, or why going back would fail.
+//! The reasons why there is no reverse task, or why a rollback would fail.
 
 use dm_cutover_rules::inverse::NotInvertible;
 use dm_model::{
@@ -38,7 +38,7 @@ pub(crate) enum ReverseProblem {
     NameTaken { name: String },
     #[error("the reverse task fails its precheck: {reason}")]
     Precheck { reason: String },
-    #[error("DM's user in the target lacks privileges for the cutover that goes back")]
+    #[error("DM's user in the target lacks privileges for a rollback")]
     UnprivilegedLater,
     #[error("DM's user in {server} lacks privileges for a rollback by comparison")]
     UnprivilegedRepair { server: String },
@@ -106,7 +106,7 @@ impl Coded for ReverseProblem {
             ),
             Self::NameTaken { .. } => (61578, "Stop that task, or add `--no-reverse`."),
             Self::Precheck { .. } => (61579, "Remove the cause, or add `--no-reverse`."),
-            Self::UnprivilegedLater => (61580, "Grant them in the target before you go back."),
+            Self::UnprivilegedLater => (61580, "Grant them in the target before you roll back."),
             Self::UnprivilegedRepair { .. } => (62611, "Grant them there before you roll back."),
             Self::WouldStop { .. } => (62612, "Give the table the same columns on both sides, or add `--no-reverse`."),
             Self::Purged { .. } => (61581, "`dmctl rollback TASK` works without the binlog: it compares all rows."),
