@@ -104,8 +104,9 @@ pub(super) async fn creatable(
     }
     if !orphaned.is_empty() {
         let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
+        let all = Vec::from_iter(orphaned.iter().map(|it| format!("{} {}", it.title(), it.object.quoted_definer())));
         let problem = ChecklistProblem::MissingDefiner { definers, objects: titles(orphaned) };
-        findings.push(problem.blocks([prepare_command(migration)]));
+        findings.push(problem.blocks([prepare_command(migration)]).about(all));
     }
     if !denied.is_empty() {
         let all = Vec::from_iter(denied.iter().map(|creation| creation.title()));
