@@ -50,6 +50,18 @@ impl Counter {
     }
 }
 
+/// Whether TiDB's counter of this table may be set below the end of its cached IDs. Without a clustered index, the same
+/// counter numbers the hidden `_tidb_rowid`, which must not repeat.
+pub fn can_be_forced(create_sql: &str) -> bool {
+    create_sql.contains("/*T![clustered_index] CLUSTERED */")
+}
+
+/// The statement after which TiDB gives out `next`, which must be above every ID in the table. [`Counter::raise`] would
+/// continue after the 30,000 IDs that replication has made a tidb-server cache, which overflows a small integer type.
+pub fn force(table: &TableName, next: u64) -> String {
+    format!("ALTER TABLE {table} FORCE AUTO_INCREMENT = {next}")
+}
+
 /// A value that a counter at `next` will probably not reach before the outage, if it has advanced by `growth` during the
 /// cutover's preparation. The margin is at most a quarter of what is left in any integer type that can hold `next`.
 pub fn with_margin(next: u64, growth: u64) -> u64 {

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_cutover_rules::counter::{Counter, with_margin};
-use dm_model::{Flavor, TableName};
+use dm_cutover_rules::counter::{Counter, can_be_forced, force, with_margin};
+use dm_model::{Flavor, TableName, name::quote_identifier};
 use dm_mysql::{inspector::Inspector, text::literal};
 use futures::future::try_join_all;
 
@@ -31,6 +31,7 @@ pub(crate) struct Counters {
 struct Table {
     name: TableName,
     counter: Counter,
+    is_forced: bool,
     /// The source tables that have a counter on the same column, each with the index of its source.
     shards: Vec<(usize, TableName)>,
     /// The greatest of their counters in the inventory, and when they were last read.
@@ -54,7 +55,8 @@ impl Counters {
                     first = first.max(next);
                 }
             }
-            tables.push(Table { name: table.name.clone(), counter, shards, first, wanted: first, floor: 0 });
+            let is_forced = table.create_sql.as_deref().is_some_and(can_be_forced);
+            tables.push(Table { name: table.name.clone(), counter, is_forced, shards, first, wanted: first, floor: 0 });
         }
         let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let mut target = migration.connect_target().await?;
@@ -101,7 +103,7 @@ impl Counters {
             if !table.shards.is_empty() {
                 table.floor = with_margin(table.wanted, table.wanted - table.first);
                 migration.say_held_up(format!("the AUTO_INCREMENT counter of {}", table.name), Blockers::Target);
-                session.execute(&format!("{MARK} {}", table.counter.raise(&table.name, table.floor))).await?;
+                session.execute(&table.statement(&mut self.target, table.floor).await?).await?;
             }
         }
         Ok(())
@@ -115,11 +117,14 @@ impl Counters {
             None => "the sequences in the target".to_owned(),
         };
         migration.say_held_up(wait, Blockers::Target);
-        let of_tables = due.iter().map(|it| format!("{MARK} {}", it.counter.raise(&it.name, it.wanted)));
+        let mut statements = Vec::new();
+        for table in due {
+            statements.push(table.statement(&mut self.target, table.wanted).await?);
+        }
         // SETVAL never moves a sequence back.
         let of_sequences =
             self.sequences.iter().filter_map(|(it, value)| Some(format!("DO SETVAL({}, {})", it.target, (*value)?)));
-        let statements: Vec<String> = of_tables.chain(of_sequences).collect();
+        statements.extend(of_sequences);
         for packet in statements.chunks(STATEMENTS_PER_PACKET) {
             session.execute(&packet.join(";")).await?;
         }
@@ -140,6 +145,23 @@ impl Counters {
             }
         }
         Ok((0..self.tables.len()).filter(|idx| is_due(&self.tables[*idx])).collect())
+    }
+}
+
+impl Table {
+    /// The statement after which `target` gives out no ID below `next`. A row that is replicated later and has a higher
+    /// ID also raises its source's counter, so the outage repeats this.
+    async fn statement(&self, target: &mut Inspector, next: u64) -> Result<String> {
+        let sql = match &self.counter {
+            Counter::Increment { column, .. } if self.is_forced => {
+                let query = format!("SELECT MAX({}) FROM {}", quote_identifier(column), self.name);
+                let highest = target.query::<Option<i128>>(&query).await?.pop().flatten();
+                let highest = highest.and_then(|id| u64::try_from(id).ok()).unwrap_or_default();
+                force(&self.name, next.max(highest.saturating_add(1)))
+            }
+            Counter::Increment { .. } | Counter::Random => self.counter.raise(&self.name, next),
+        };
+        Ok(format!("{MARK} {sql}"))
     }
 }
 
