@@ -115,12 +115,8 @@ impl RepairScan {
                 let is_mapped = |table: &TableName| info.ends_with(&format!("({}.{})", table.schema, table.table));
                 self.has_begun && self.without_transactions.iter().any(is_mapped)
             }
-            "Query" | "Query_compressed" => {
-                let (schema, sql) = split_schema(info);
-                let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
-                let pieces = dm_ddl::pieces(sql, &context, schema);
-                pieces.is_ok_and(|pieces| pieces.iter().all(|piece| piece.kind().treatment() == Treatment::Ddl))
-            }
+            "Query" | "Query_compressed" => parse(info, flavor)
+                .is_some_and(|pieces| pieces.iter().all(|piece| piece.kind().treatment() == Treatment::Ddl)),
             _ => false,
         }
     }

@@ -28,8 +28,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 const IDLE_LIMIT: Duration = Duration::from_secs(20);
 /// The longest wait for the answer to one statement, which may have to read a whole table.
 const SILENCE_LIMIT: Duration = Duration::from_secs(300);
-/// The rest of a packet is sent again after each duplicate key, so packets are small.
-const PACKET_BYTES: usize = 64 << 10;
+/// Far below any `max_allowed_packet`. A larger statement has a packet of its own.
+const PACKET_BYTES: usize = 256 << 10;
 
 /// An INSERT, UPDATE or DELETE. It contains row values.
 pub struct Write {
@@ -171,11 +171,13 @@ impl Writer {
         }
     }
 
-    /// Sends the statements whose indexes are in `queue` in one packet. A server stops at the first error.
+    /// Sends the statements whose indexes are in `queue` in one packet. A server stops at the first error, and the rest is
+    /// sent again. Duplicate keys come in runs, so the packets after one begin with a single statement, and double.
     async fn send(&mut self, writes: &[Write], mut queue: &[usize], duplicates: &mut BTreeSet<usize>) -> Result<()> {
+        let mut n_at_once = queue.len();
         while !queue.is_empty() {
-            let mut bytes = Vec::new();
-            for idx in queue {
+            let ((sent, unsent), mut bytes) = (queue.split_at(n_at_once.min(queue.len())), Vec::new());
+            for idx in sent {
                 bytes.extend_from_slice(MARK.as_bytes());
                 bytes.extend_from_slice(&writes[*idx].sql);
                 bytes.push(b';');
@@ -185,7 +187,10 @@ impl Writer {
                 return Err(Error::TooLarge { n_bytes: bytes.len(), limit: self.max_packet_bytes });
             }
             let results = packet::run(&mut self.conn, bytes, SILENCE_LIMIT).await;
-            let Some(error) = results.error else { break };
+            let Some(error) = results.error else {
+                (queue, n_at_once) = (unsent, n_at_once * 2);
+                continue;
+            };
             let Some([failed, rest @ ..]) = queue.get(results.affected.len()..) else {
                 return Err(Error::transaction("write rows")(error));
             };
@@ -193,7 +198,7 @@ impl Writer {
                 return Err(Error::write(&writes[*failed].sql)(error));
             }
             duplicates.insert(*failed);
-            queue = rest;
+            (queue, n_at_once) = (rest, 1);
         }
         Ok(())
     }
