@@ -86,6 +86,8 @@ pub enum Part {
     Validation,
     /// The pause of a cutover with 10 and with 1,000 tables, there and back.
     Cutover,
+    /// The pause of a rollback by comparison, for a million rows.
+    Rollback,
     /// Errors and stalls of 200 connections during 20 cutovers through dm-proxy.
     ProxyCutover,
     /// The throughput of dm-proxy beside HAProxy, and its memory.
@@ -186,6 +188,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Writers => Box::pin(writers::run(options, out, &mut verdicts)).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
+            Part::Rollback => Box::pin(cutover::comparison::run(options, out, &mut verdicts)).await?,
             Part::ProxyCutover => Box::pin(proxy::cutovers::run(options, out, &mut verdicts)).await?,
             Part::ProxyCost => Box::pin(proxy::cost::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,

@@ -3,6 +3,8 @@
 //! One master and one worker move an application between two MySQL servers, there and back, each time with the default
 //! write block and a reverse task. Nobody tells the clients: they try the other server once theirs has refused them.
 
+pub mod comparison;
+
 use std::{
     cell::Cell,
     io::Write,
