@@ -2,6 +2,8 @@
 
 #[path = "cutover/closed.rs"]
 mod closed;
+#[path = "cutover/comparison.rs"]
+mod comparison;
 #[path = "cutover/findings.rs"]
 mod findings;
 #[path = "cutover/fixture.rs"]

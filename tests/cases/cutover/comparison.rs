@@ -1,0 +1,49 @@
+//! `dmctl rollback` from TiDB, which has no reverse task. `cutover_repair.rs` tests the repair itself.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Version, contents};
+
+use crate::fixture::{Environment, application_writes, migrate_application};
+
+/// The defaults of MariaDB and TiDB differ, and TiDB has neither triggers nor routines.
+const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn the_application_returns_from_tidb_with_its_rows_and_triggers() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    migrate_application(env).await?;
+    let tables = [
+        "CREATE TABLE lib.visit (n INT)",
+        "INSERT INTO lib.visit VALUES (1), (1), (2)",
+        "CREATE TABLE lib.shelf (id TINYINT AUTO_INCREMENT PRIMARY KEY)",
+        "INSERT INTO lib.shelf VALUES (1), (2)",
+    ];
+    env.maria.execute(&tables).await?;
+    // Waits until the target has these tables.
+    env.json("cutover lib --dry-run --recompare --timeout 80s").await?;
+    env.cutover(&format!("lib {ACCEPTED} --watch 1ms"), &[]).await?;
+
+    let writes = [
+        "DELETE FROM moved.visit WHERE n = 1 LIMIT 1",
+        "UPDATE moved.visit SET n = 3 WHERE n = 2",
+        "UPDATE moved.audit SET book_id = 7",
+        "INSERT INTO moved.shelf VALUES (NULL), (NULL)",
+        "DELETE FROM moved.shelf WHERE id = 4",
+    ];
+    env.target.execute(&writes).await?;
+    ensure!(application_writes(&env.target, "moved").await?);
+    let report = env.json("rollback lib --dry-run").await?.to_string();
+    ensure!(report.contains("3 inserts, 1 update and 2 deletes"), "{report}");
+    ensure!(env.maria.number("SELECT COUNT(*) FROM lib.visit").await? == 3);
+
+    let report = env.json(&format!("rollback lib {ACCEPTED} --watch 1ms")).await?;
+    ensure!(report["result"] == true, "{report}");
+    contents::same((&env.maria, "lib"), (&env.target, "moved")).await?;
+    ensure!(!matches!(application_writes(&env.target, "moved").await, Ok(true)));
+    ensure!(application_writes(&env.maria, "lib").await?);
+    ensure!(env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 2, "the trigger is missing");
+    env.maria.execute(&["INSERT INTO lib.shelf VALUES (NULL)"]).await?;
+    ensure!(env.maria.number("SELECT MAX(id) FROM lib.shelf").await? == 5);
+    Ok(())
+}

@@ -1,0 +1,271 @@
+//! The repair of a rollback by comparison, with real servers and without a cluster.
+
+#[path = "cutover_repair/fixture.rs"]
+mod fixture;
+
+use anyhow::{Context, Result, ensure};
+use dm_cutover::repair::Worker;
+use dm_cutover_machine::{
+    checklist::Severity,
+    plan::{Program, Role},
+};
+use dm_tests::{ServerKind, Version, contents, server::replica};
+
+use crate::fixture::{Sides, changes, codes, ok};
+
+/// What both sides have at the cutover. The child comes last by name, so a cascade would reach it before its repair.
+const COMMON: [&str; 10] = [
+    "CREATE TABLE parent (id INT PRIMARY KEY, name VARCHAR(9))",
+    "CREATE TABLE z_child (id INT PRIMARY KEY, parent_id INT, \
+     FOREIGN KEY (parent_id) REFERENCES parent (id) ON DELETE CASCADE)",
+    "CREATE TABLE seat (id INT PRIMARY KEY, pos INT NOT NULL UNIQUE)",
+    "CREATE TABLE visit (n INT, note VARCHAR(9))",
+    "CREATE TABLE ticket (id TINYINT AUTO_INCREMENT PRIMARY KEY)",
+    "CREATE TABLE audit (n INT)",
+    "INSERT INTO parent VALUES (1, 'a'), (2, 'b')",
+    "INSERT INTO z_child VALUES (1, 1), (2, 2)",
+    "INSERT INTO seat VALUES (1, 1), (2, 2), (3, 3)",
+    "INSERT INTO visit VALUES (1, 'x'), (1, 'x'), (1, 'x'), (2, NULL), (2, NULL), (3, 'y')",
+];
+/// Tables whose definitions differ, as in the former source and in the target, and their rows.
+const TRANSLATED: [(&str, &str, &str); 3] = [
+    (
+        "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)",
+        "CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
+        "INSERT INTO word VALUES ('a'), ('b')",
+    ),
+    (
+        "CREATE TABLE typed (id INT PRIMARY KEY, f FLOAT, e ENUM('a','b'), b BIT(9), j JSON, \
+         l VARCHAR(9) CHARSET latin1, t TIMESTAMP(3) NULL, g INT AS (id + 1) STORED)",
+        "CREATE TABLE typed (id INT PRIMARY KEY, f FLOAT, e ENUM('b','a'), b BIT(9), j JSON, \
+         l VARCHAR(9), t TIMESTAMP(3) NULL, g INT AS (id + 1) STORED)",
+        "INSERT INTO typed (id) VALUES (1)",
+    ),
+    (
+        "CREATE TABLE search (id INT PRIMARY KEY, v TEXT) ENGINE=MyISAM",
+        "CREATE TABLE search (id INT PRIMARY KEY, v TEXT)",
+        "INSERT INTO search VALUES (1, 'a')",
+    ),
+];
+/// Nine inserts, five updates and five deletes, as a comparison sees them.
+const APPLICATION: [&str; 17] = [
+    "UPDATE z_child SET parent_id = 2 WHERE id = 1",
+    "DELETE FROM parent WHERE id = 1",
+    "INSERT INTO parent VALUES (3, 'c')",
+    "UPDATE seat SET pos = 9 WHERE id = 1",
+    "UPDATE seat SET pos = 1 WHERE id = 2",
+    "UPDATE seat SET pos = 2 WHERE id = 1",
+    "DELETE FROM visit WHERE n = 1 LIMIT 2",
+    "DELETE FROM visit WHERE n = 3",
+    "INSERT INTO visit VALUES (2, NULL), (1, 'X')",
+    "UPDATE word SET w = 'A' WHERE w = 'a'",
+    r#"UPDATE typed SET f = 1.2345679, e = 'a', b = 257, j = '{"a": [1.5, "ä"]}', l = 'é€', t = '2020-10-25 01:30:00.5'"#,
+    r"INSERT INTO typed (id, l) VALUES (2, '\\'';')",
+    "UPDATE search SET v = 'b'",
+    "INSERT INTO search VALUES (2, 'c')",
+    "INSERT INTO new_name VALUES (2)",
+    "INSERT INTO ticket VALUES (NULL), (NULL), (NULL)",
+    "DELETE FROM ticket WHERE id = 3",
+];
+const TABLES: [&str; 9] = ["parent", "z_child", "seat", "visit", "ticket", "audit", "word", "typed", "search"];
+const TRIGGER: &str = "CREATE TRIGGER g AFTER INSERT ON parent FOR EACH ROW INSERT INTO audit VALUES (NEW.id)";
+
+async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Result<()> {
+    let replica = replica::start(&sides.source).await?;
+    sides.in_both(&COMMON).await?;
+    for (in_source, in_target, rows) in TRANSLATED {
+        sides.in_source(&[in_source, rows]).await?;
+        sides.in_target(&[in_target, rows]).await?;
+    }
+    let own = ["CREATE TABLE old_name (n INT) SELECT 1 AS n", "CREATE TABLE history (n INT)", TRIGGER];
+    sides.in_source(&[&own[..], &["INSERT INTO history VALUES (1)"]].concat()).await?;
+    let own = ["CREATE TABLE new_name (n INT)", "INSERT INTO new_name VALUES (1)", "CREATE TABLE tenant (n INT)"];
+    sides.in_target(&own).await?;
+    let mut cutover = sides.cut_over("", "").await?;
+    cutover.programs.push(Program {
+        role: Role::SourceTrigger,
+        title: "TRIGGER `shop`.`g`".to_owned(),
+        create: Vec::new(),
+        drop: "DROP TRIGGER IF EXISTS shop.g".to_owned(),
+    });
+    let variable = if sides.source.kind() == ServerKind::MySql { "super_read_only" } else { "read_only" };
+    sides.source.execute_as_root(&[&format!("SET GLOBAL {variable} = ON")]).await?;
+    sides.in_target(&APPLICATION).await?;
+
+    let (migration, worker, mut repair) = (&cutover.migration, &cutover.worker, cutover.plan(&[]).await?);
+    let measured = ok(Box::pin(repair.measure(migration, worker)).await)?.tally;
+    ensure!(changes(measured) == [9, 5, 5] && measured.n_compared == 22, "{measured}");
+    let mut session = cutover.begin(&repair).await?;
+    let repaired = ok(Box::pin(repair.first_pass(migration, &mut session, worker)).await)?;
+    ensure!(repaired == measured, "{repaired}");
+    sides.in_target(&["INSERT INTO parent VALUES (4, 'd')", "DELETE FROM search WHERE id = 1"]).await?;
+    let rest = ok(Box::pin(repair.finish(migration, &mut session, worker)).await)?;
+    ensure!(changes(rest) == [1, 0, 1], "{rest}");
+
+    sides.have_same_rows(&TABLES).await?;
+    let others = "SELECT CONCAT((SELECT SUM(n) FROM shop.old_name), ' ', (SELECT SUM(n) FROM shop.history))";
+    ensure!(sides.source.text(others).await? == "3 1");
+    ensure!(sides.source.number("SELECT @@read_only").await? == 1);
+    replica::caught_up(&sides.source, &replica).await?;
+    contents::same((&sides.source, "shop"), (&replica, "shop")).await?;
+
+    // Another leader does not take the repair's own writes for stray ones.
+    ensure!(changes(cutover.roll_back().await?) == [0; 3]);
+    sides.in_source(&["INSERT INTO ticket VALUES (NULL)"]).await?;
+    ensure!(sides.source.number("SELECT MAX(id) FROM shop.ticket").await? == 4);
+    Ok(())
+}
+
+async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
+    let tables =
+        ["CREATE TABLE t (id INT PRIMARY KEY, v INT)", "CREATE TABLE gone (n INT)", "CREATE TABLE audit (n INT)"];
+    sides.in_both(&tables).await?;
+    let filter = "filters: {f: {schema-pattern: shop, events: [delete], action: Ignore}}";
+    let refusal = sides.cut_over("filter-rules: [f]", filter).await?.try_plan().await.err().context("a refusal")?;
+    ensure!(codes(&refusal.0) == [62640], "{refusal}");
+    sides.in_source(&["CREATE TABLE old_name (n INT)", "CREATE TABLE new_name (n INT)"]).await?;
+    let refusal = sides.cut_over("", "").await?.try_plan().await.err().context("a refusal")?;
+    ensure!(refusal.to_string().contains("merges tables into `moved`.`new_name`"), "{refusal}");
+    sides.in_source(&["DROP TABLE old_name, new_name"]).await?;
+
+    let cutover = sides.cut_over("", "").await?;
+    sides.in_source(&["CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO audit VALUES (1)"]).await?;
+    let migration = [
+        "CREATE TABLE fresh (id INT AUTO_INCREMENT PRIMARY KEY)",
+        "INSERT INTO fresh VALUES (NULL)",
+        "DROP TABLE gone",
+        "ALTER TABLE t ADD note VARCHAR(9)",
+        "INSERT INTO t VALUES (1, 1, 'new')",
+    ];
+    sides.in_target(&migration).await?;
+    let repair = cutover.plan(&[62643, 62644, 62645, 62648]).await?;
+    for finding in repair.findings() {
+        ensure!(finding.severity == Severity::Fatal, "{finding:?}");
+        sides.source.execute(&finding.command.lines().skip(1).collect::<Vec<_>>()).await?;
+    }
+    ensure!(changes(cutover.roll_back().await?) == [2, 0, 0]);
+    contents::same((&sides.source, "shop"), (&sides.target, "moved")).await?;
+    sides.in_source(&["SET sql_log_bin = 0", "INSERT INTO fresh VALUES (NULL)"]).await?;
+    ensure!(sides.source.number("SELECT MAX(id) FROM shop.fresh").await? == 2);
+
+    let repair = cutover.plan(&[]).await?;
+    sides.in_target(&["ALTER TABLE t ADD late INT"]).await?;
+    cutover.fails(repair, 62647).await?;
+    sides.in_target(&["ALTER TABLE t DROP late"]).await?;
+
+    // An acceptance covers only the writes that the plan has seen.
+    sides.in_source(&["INSERT INTO t (id) VALUES (2)"]).await?;
+    let repair = cutover.plan(&[62641]).await?;
+    let accepted = repair.findings()[0].id.clone();
+    sides.in_source(&["INSERT INTO t (id) VALUES (3)"]).await?;
+    cutover.fails(repair, 62641).await?;
+    ensure!(sides.source.number("SELECT COUNT(*) FROM shop.t").await? == 3);
+    let repair = cutover.plan(&[62641]).await?;
+    ensure!(repair.findings()[0].id != accepted);
+    ok(cutover.finish(repair).await?)?;
+    sides.have_same_rows(&["t", "fresh"]).await
+}
+
+async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides) -> Result<()> {
+    sides.in_both(&["CREATE TABLE a (n INT)"]).await?;
+    sides.in_source(&["CREATE TABLE word (w VARCHAR(9) CHARSET latin1 PRIMARY KEY)"]).await?;
+    sides.in_target(&["CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)"]).await?;
+    let cutover = sides.cut_over("", "").await?;
+
+    sides.in_target(&["INSERT INTO a VALUES (1), (1)", "INSERT INTO word VALUES ('secret'), ('SECRET')"]).await?;
+    let message = cutover.fails(cutover.plan(&[]).await?, 62662).await?;
+    ensure!(message.contains("`shop`.`word`") && !message.to_lowercase().contains("secret"), "{message}");
+    sides.in_target(&["UPDATE word SET w = '中' WHERE w = 'SECRET'"]).await?;
+    cutover.fails(cutover.plan(&[]).await?, 62661).await?;
+    sides.in_target(&["UPDATE word SET w = 'é' WHERE w = '中'"]).await?;
+    cutover.roll_back().await?;
+    sides.have_same_rows(&["a", "word"]).await?;
+
+    // The application has returned, and a worker that was frozen continues.
+    sides.in_source(&["INSERT INTO a VALUES (2)"]).await?;
+    let request = cutover.worker.last_request.lock().unwrap().clone().context("a request")?;
+    let report = ok(cutover.worker.reconcile(request).await)?.err().context("the job has written")?;
+    ensure!(report.message.contains("the leader has ended this repair"), "{report}");
+    ensure!(sides.source.number("SELECT COUNT(*) FROM shop.a").await? == 3);
+    Ok(())
+}
+
+async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
+    let in_source = [
+        "CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE, secret VARCHAR(9) CHARSET latin1 DEFAULT 'none', \
+         seen DATETIME NOT NULL DEFAULT '2001-01-01' ON UPDATE NOW())",
+        "INSERT INTO t (id, pos, secret) VALUES (1, 1, 'é'), (2, 2, NULL), (3, 3, 'c')",
+    ];
+    sides.in_source(&in_source).await?;
+    let in_target =
+        ["CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE)", "INSERT INTO t VALUES (1, 2), (2, 1), (3, 7), (4, 3)"];
+    sides.in_target(&in_target).await?;
+    let ignored = "ignore-columns: [{schema-pattern: shop, table-pattern: t, columns: [secret, seen]}]";
+    ensure!(changes(sides.cut_over("", ignored).await?.roll_back().await?) == [1, 3, 0]);
+    let rows = "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, pos, secret, YEAR(seen)) ORDER BY id) FROM shop.t";
+    let rows = sides.source.text(rows).await?;
+    ensure!(rows == "1 2 é 2001,2 1 2001,3 7 c 2001,4 3 none 2001", "{rows}");
+    Ok(())
+}
+
+/// The keys of a chunk, the blocked keys and the values of a batch each exceed their limit.
+#[tokio::test(flavor = "multi_thread")]
+async fn more_differences_than_fit_into_memory_are_repaired() -> Result<()> {
+    let sides = Sides::start(Version::MARIADB_10_11, Version::MARIADB_10_11).await?;
+    let tables = [
+        "CREATE TABLE line (id VARCHAR(1000) CHARSET latin1 PRIMARY KEY, pos INT NOT NULL UNIQUE)",
+        "CREATE TABLE file (id INT PRIMARY KEY, content LONGBLOB)",
+    ];
+    sides.in_both(&tables).await?;
+    let lines =
+        |pos: &str| format!("INSERT INTO line SELECT RPAD(LPAD(seq, 5, '0'), 1000, 'x'), {pos} FROM seq_1_to_21000");
+    sides.in_source(&[&lines("seq")]).await?;
+    sides
+        .in_target(&[&lines("seq % 21000 + 1"), "INSERT INTO file SELECT seq, REPEAT('x', 1 << 20) FROM seq_1_to_20"])
+        .await?;
+    let tally = sides.cut_over("", "").await?.roll_back().await?;
+    ensure!(changes(tally) == [20, 21_000, 0] && tally.n_compared == 21_020, "{tally}");
+    sides.have_same_rows(&["line", "file"]).await
+}
+
+/// Each case as one test for each pair of servers.
+macro_rules! on_pairs {
+    ($($case:ident,)+) => {$(
+        mod $case {
+            use super::*;
+
+            async fn run(former_source: Version, target: Version) -> Result<()> {
+                Box::pin(super::$case(&Sides::start(former_source, target).await?)).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn from_mariadb_to_mariadb() -> Result<()> {
+                run(Version::MARIADB_10_11, Version::MARIADB_10_11).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn from_mysql_to_mysql() -> Result<()> {
+                run(Version::MYSQL_8_4, Version::MYSQL_8_4).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs TiDB"]
+            async fn from_tidb_to_mariadb() -> Result<()> {
+                run(Version::MARIADB_10_11, Version::TIDB).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs TiDB"]
+            async fn from_tidb_to_mysql() -> Result<()> {
+                run(Version::MYSQL_8_4, Version::TIDB).await
+            }
+        }
+    )+};
+}
+
+on_pairs! {
+    the_former_source_gets_exactly_the_targets_rows,
+    each_safeguard_blocks_and_its_fix_works,
+    a_failed_repair_is_repeated_and_an_ended_job_cannot_write,
+    ignored_columns_keep_their_values,
+}
