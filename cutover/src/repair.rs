@@ -20,7 +20,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_cutover_machine::{
     CommitPoint,
-    checklist::{Finding, Severity},
+    checklist::{Finding, FindingId, Severity},
     plan::{Program, Role, WriteBlock},
 };
 use dm_ddl::table::engine_without_transactions;
@@ -99,11 +99,12 @@ pub async fn revoke(migration: &Migration, session: &mut Inspector) -> Result<()
 }
 
 impl Repair {
-    /// Evaluates the safeguards. The repair may begin only if its [`findings`](Self::findings) allow that.
+    /// Evaluates the safeguards. The repair may begin only if its [`findings`](Self::findings) allow that. The
+    /// operator has `consented` to these [losses](Finding::of_loss).
     ///
     /// # Errors
     /// The task's [`ineligibility`], or a server does not answer.
-    pub async fn plan(migration: &Migration, recorded: Recorded<'_>) -> Result<Self> {
+    pub async fn plan(migration: &Migration, recorded: Recorded<'_>, consented: &BTreeSet<FindingId>) -> Result<Self> {
         migration.say("the comparison of the table definitions");
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Failure::unless_empty(Vec::from_iter(ineligibility(migration, &inventory)))?;
@@ -113,12 +114,13 @@ impl Repair {
         let (source, tables) = (former_source(migration), definitions.tables().to_vec());
         let triggers: Vec<Program> =
             recorded.programs.iter().filter(|program| program.role == Role::SourceTrigger).cloned().collect();
-        findings.extend(readiness::of_tables(migration, &inventory));
+        findings.extend(readiness::of_tables(migration, &inventory, consented));
         findings.extend(Box::pin(readiness::of_server(source, &tables, &triggers)).await?);
 
         migration.say(format!("the binlog of {}, in which DM looks for writes since the cutover", source.side()));
         let mut strays = StrayWrites::since(source, recorded.point, without_transactions(&inventory));
-        findings.extend(Box::pin(stray_writes(source, &mut strays)).await?);
+        let written = Box::pin(stray_writes(source, &mut strays)).await?;
+        findings.extend(written.iter().map(|problem| Finding::of_loss(problem, consented)));
         let (differences, ends_in_2038) = (definitions.differences(), definitions.ends_in_2038());
         Ok(Self { findings, tables, ends_in_2038, triggers, differences, strays })
     }
@@ -232,10 +234,10 @@ impl Repair {
         worker.reconcile(request).await?.map_err(problem::of_worker)
     }
 
-    /// The operator has accepted only the writes that the plan has reported.
+    /// The operator has consented only to the writes that the plan has reported.
     async fn require_no_stray_write(&mut self, migration: &Migration) -> Result<()> {
         let found = Box::pin(stray_writes(former_source(migration), &mut self.strays)).await?;
-        Failure::unless_empty(Vec::from_iter(found))
+        Failure::unless_empty(found.iter().map(|problem| Finding::new(Severity::Fatal, problem)).collect())
     }
 }
 
@@ -244,15 +246,15 @@ fn former_source(migration: &Migration) -> &Source {
     &migration.sources[0]
 }
 
-/// The finding for the writes since the last look. An operator accepts it once the target has them, too.
-async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Option<Finding>> {
+/// The writes since the last look.
+async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Option<RepairProblem>> {
     let (server, since) = (source.side(), strays.position().clone());
     let problem = match strays.look(source).await? {
         write_block::Strays::None => return Ok(None),
         write_block::Strays::Last { what, position } => RepairProblem::Written { server, since, what, position },
         write_block::Strays::Unknown => RepairProblem::BinlogGone { server, since },
     };
-    Ok(Some(Finding::new(Severity::Blocks, &problem)))
+    Ok(Some(problem))
 }
 
 /// The former source's tables and sequences whose changes are logged apart from the transaction that makes them.

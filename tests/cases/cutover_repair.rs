@@ -128,7 +128,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     ensure!(refusal.to_string().contains("merges tables into `moved`.`new_name`"), "{refusal}");
     sides.in_source(&["DROP TABLE old_name, new_name"]).await?;
 
-    let cutover = sides.cut_over("", "").await?;
+    let mut cutover = sides.cut_over("", "").await?;
     sides.in_source(&["CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO audit VALUES (1)"]).await?;
     let migration = [
         "CREATE TABLE fresh (id INT AUTO_INCREMENT PRIMARY KEY)",
@@ -153,15 +153,13 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     cutover.fails(repair, 62647).await?;
     sides.in_target(&["ALTER TABLE t DROP late"]).await?;
 
-    // An acceptance covers only the writes that the plan has seen.
+    // A consent covers only the writes that the plan has seen.
     sides.in_source(&["INSERT INTO t (id) VALUES (2)"]).await?;
-    let repair = cutover.plan(&[62641]).await?;
-    let accepted = repair.findings()[0].id.clone();
+    let repair = cutover.lose(&[62641]).await?;
     sides.in_source(&["INSERT INTO t (id) VALUES (3)"]).await?;
     cutover.fails(repair, 62641).await?;
     ensure!(sides.source.number("SELECT COUNT(*) FROM shop.t").await? == 3);
-    let repair = cutover.plan(&[62641]).await?;
-    ensure!(repair.findings()[0].id != accepted);
+    let repair = cutover.lose(&[62641]).await?;
     ok(cutover.finish(repair).await?)?;
     sides.have_same_rows(&["t", "fresh"]).await
 }
@@ -205,6 +203,13 @@ async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
     let rows = "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, pos, secret, YEAR(seen)) ORDER BY id) FROM shop.t";
     let rows = sides.source.text(rows).await?;
     ensure!(rows == "1 2 é 2001,2 1 2001,3 7 c 2001,4 3 none 2001", "{rows}");
+
+    // Without a key, the ignored values of an updated row are lost. So are the writes to a skipped table.
+    sides.in_source(&["ALTER TABLE t DROP PRIMARY KEY"]).await?;
+    let mut cutover = sides.cut_over("", ignored).await?;
+    cutover.lose(&[62652]).await?;
+    cutover.migration.options.skipped = vec!["moved.t".to_owned()];
+    cutover.lose(&[62653]).await?;
     Ok(())
 }
 

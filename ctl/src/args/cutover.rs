@@ -66,8 +66,11 @@ pub(crate) struct RollbackArgs {
     /// With the method discard, open a former source that an earlier rollback has repaired only in part
     #[arg(long)]
     pub(crate) accept_partial_repair: bool,
+    /// With the method compare, consent to these losses that the checklist names, comma separated; DM does not remember that
+    #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
+    lose: Vec<String>,
     #[command(flatten)]
-    pub(crate) options: OptionFlags,
+    options: OptionFlags,
     #[command(flatten)]
     pub(crate) traffic: TrafficFlags,
 }
@@ -221,6 +224,12 @@ impl CutoverArgs {
     }
 }
 
+impl RollbackArgs {
+    pub(crate) fn to_options(&self) -> CutoverOptions {
+        CutoverOptions { lose: self.lose.clone(), ..self.options.to_options() }
+    }
+}
+
 impl OptionFlags {
     pub(crate) fn to_options(&self) -> CutoverOptions {
         // In the message, 0 stands for the default.
@@ -232,6 +241,7 @@ impl OptionFlags {
             stop_others: self.stop_others,
             accept: self.accept.clone(),
             revoke: self.revoke.clone(),
+            lose: Vec::new(),
             skip: self.skip.clone(),
             recompare: self.recompare,
             reverse: (self.reverse || self.no_reverse).then_some(self.reverse),

@@ -122,6 +122,18 @@ impl Finding {
         Self { severity, code: code.number, text, fix: code.workaround.to_owned(), command: String::new(), id }
     }
 
+    /// A finding that means lost writes, and that no fix removes. It is fatal, so no acceptance passes it. Only a
+    /// command whose `--lose` names it in `consented` makes it a warning, and DM does not remember that.
+    pub fn of_loss(problem: &(impl Coded + 'static), consented: &BTreeSet<FindingId>) -> Self {
+        let finding = Self::new(Severity::Fatal, problem);
+        let id = FindingId::new(finding.code, [Chain(problem).to_string()]);
+        if consented.contains(&id) {
+            Self { severity: Severity::Warning, fix: format!("You have consented with `--lose {id}`."), ..finding }
+        } else {
+            Self { fix: format!("{} To roll back in spite of it, add `--lose {id}`.", finding.fix), ..finding }
+        }
+    }
+
     /// Derives the id from `values`, in any order, instead of the text. They are all that an operator agrees to by
     /// accepting the finding, and nothing that changes by itself, such as a number of calls or a connection's ID.
     #[must_use]

@@ -40,6 +40,9 @@ pub struct Options {
     /// The method, if the sides are swapped and this is a rollback. Never [`Method::Discard`], which has no record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Method>,
+    /// The [losses](crate::checklist::Finding::of_loss) to which the operator consents, for this rollback only.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub losses: BTreeSet<FindingId>,
 }
 
 impl Default for Options {
@@ -61,6 +64,7 @@ impl Default for Options {
             traffic: Traffic::default(),
             proxies: Policy::default(),
             rollback: None,
+            losses: BTreeSet::new(),
         }
     }
 }

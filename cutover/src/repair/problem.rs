@@ -42,7 +42,7 @@ pub(super) enum RepairProblem {
     NoDefault { table: TableName, column: String },
     #[error("{table} has no unique key, so each row that the target has updated loses its ignored columns")]
     IgnoredWithoutKey { table: TableName },
-    #[error("the cutover has skipped {table}, so the former source keeps its own rows of that table")]
+    #[error("the cutover has skipped {table}, so the former source will lack the target's writes to that table")]
     Skipped { table: TableName },
 }
 
@@ -55,11 +55,11 @@ impl Coded for RepairProblem {
             ),
             Self::Written { .. } => (
                 62641,
-                "The repair would undo these writes. Stop their client, read the binlog from the first position on, and copy what the target lacks to it. Then accept the finding.",
+                "The repair would undo these writes. Stop their client, read the binlog from the first position on, and copy what the target lacks to it.",
             ),
             Self::BinlogGone { .. } => (
                 62642,
-                "The repair would undo such writes. Make sure that there were none, or that the target has them. Then accept the finding.",
+                "The repair would undo such writes. Make sure that there were none, or that the target has them.",
             ),
             Self::Created { .. } => {
                 (62643, "Create the table in the former source, and the rollback fills it. Or drop it in the target.")
@@ -77,9 +77,7 @@ impl Coded for RepairProblem {
             Self::Unprivileged { .. } => (62649, "Grant them there as an administrator."),
             Self::Replica { .. } => (62650, "If the former source was promoted, run RESET REPLICA ALL there."),
             Self::NoDefault { .. } => (62651, "Give the column a default in the former source."),
-            Self::IgnoredWithoutKey { .. } => {
-                (62652, "Save the values of the ignored columns if you need them. Then accept the finding.")
-            }
+            Self::IgnoredWithoutKey { .. } => (62652, "Save the values of the ignored columns if you need them."),
             Self::Skipped { .. } => {
                 (62653, "Copy what you need of that table to the former source yourself, after the rollback.")
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_cutover_machine::{
-    checklist::{Finding, Severity},
+    checklist::{Finding, FindingId, Severity},
     plan::Program,
 };
 use dm_ddl::table::{Column, Index, IndexOn, Table, print};
@@ -36,11 +36,11 @@ pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Fin
 }
 
 /// The findings about what the task has left out: skipped tables, and ignored columns.
-pub(super) fn of_tables(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
+pub(super) fn of_tables(migration: &Migration, inventory: &Inventory, consented: &BTreeSet<FindingId>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for table in inventory.tables.values() {
         if migration.skips(&table.name) {
-            findings.push(Finding::new(Severity::Blocks, &RepairProblem::Skipped { table: table.name.clone() }));
+            findings.push(Finding::of_loss(&RepairProblem::Skipped { table: table.name.clone() }, consented));
             continue;
         }
         for shard in table.shards.iter().filter(|shard| !shard.projection.keeps_all()) {
@@ -49,7 +49,7 @@ pub(super) fn of_tables(migration: &Migration, inventory: &Inventory) -> Vec<Fin
             let ignored: Vec<&Column> = def.columns.iter().filter(is_ignored).collect();
             if !ignored.is_empty() && !has_row_key(&shard.projection.table(&def)) {
                 let problem = RepairProblem::IgnoredWithoutKey { table: shard.name.clone() };
-                findings.push(Finding::new(Severity::Blocks, &problem));
+                findings.push(Finding::of_loss(&problem, consented));
             }
             let is_required = |column: &&Column| !column.nullable && column.default.is_none() && !column.auto_increment;
             for column in ignored.into_iter().filter(is_required) {

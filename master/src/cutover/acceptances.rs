@@ -46,7 +46,8 @@ pub(super) async fn update(
 
 /// The command that accepts the ids which are appended to it, and then shows the checklist for the same options.
 pub(super) fn command(task: &TaskName, options: &Options) -> String {
-    let lists = [("--accounts", &options.accounts), ("--skip", &options.skipped)];
+    let losses: Vec<String> = options.losses.iter().map(ToString::to_string).collect();
+    let lists = [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
     let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
     let switches = [
         ("--stop-others", options.stops_others),

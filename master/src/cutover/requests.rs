@@ -341,6 +341,9 @@ fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Option
     if compares && given.reverse == Some(true) {
         return Err(bad("--reverse", "the method compare starts no replication".to_owned()));
     }
+    if !compares && !given.lose.is_empty() {
+        return Err(bad("--lose", "only the method compare of a rollback takes it".to_owned()));
+    }
     if rollback.is_some() && given.rehearse {
         return Err(bad("option", "a rollback cannot be rehearsed".to_owned()));
     }
@@ -355,6 +358,7 @@ fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Option
         reverse: given.reverse.map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),
         is_rehearsal: given.rehearse,
         rollback,
+        losses: acceptances::parse(&given.lose)?,
         max_downtime_ms: or_default(given.max_downtime_ms, default.max_downtime_ms),
         quiet_ms: or_default(given.quiet_ms, default.quiet_ms),
         timeout_ms: or_default(given.timeout_ms, default.timeout_ms),
@@ -374,4 +378,17 @@ pub(super) fn bad(what: &'static str, text: String) -> Error {
 
 pub(super) fn failed(failure: Failure) -> ApiError {
     ApiError::PrecheckFailed { report: failure.to_report().to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_comparison_takes_consent_to_a_loss_and_it_is_no_acceptance() {
+        let given = pb::CutoverOptions { lose: vec!["62641-0123456789".to_owned()], ..Default::default() };
+        assert!([None, Some(Method::Reverse)].into_iter().all(|method| options(given.clone(), method).is_err()));
+        let Options { losses, accepted, .. } = options(given, Some(Method::Compare)).unwrap();
+        assert_eq!((losses.len(), accepted.len()), (1, 0));
+    }
 }

@@ -191,7 +191,8 @@ impl Plan {
                         "Method compare. {reason} makes the rows of {source} equal to those of {target}, and opens {source}."
                     ),
                     format!(
-                        "Writes pause for one comparison of all rows, which DM measures first, and {limit}. Nothing is lost."
+                        "Writes pause for one comparison of all rows, which DM measures first, and {limit}. \
+                         Nothing is lost, unless the checklist names a loss and `--lose` consents to it."
                     ),
                 ];
                 lines.extend(cutover.has_led_to_tidb().then(|| {

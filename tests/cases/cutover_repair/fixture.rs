@@ -10,7 +10,7 @@ use dm_cutover::{
 };
 use dm_cutover_machine::{
     CommitPoint, Options,
-    checklist::Finding,
+    checklist::{Finding, FindingId, Severity},
     options::BlockKind,
     plan::{Program, Restriction, WriteBlock},
 };
@@ -34,6 +34,8 @@ pub(crate) struct Cutover {
     pub(crate) migration: Migration,
     pub(crate) programs: Vec<Program>,
     pub(crate) worker: LocalWorker,
+    /// The values of `--lose`.
+    losses: BTreeSet<FindingId>,
     point: CommitPoint,
     baseline: String,
 }
@@ -99,20 +101,34 @@ impl Sides {
         let end = (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
         let point = CommitPoint { sources: [(config.id.source.clone(), end)].into(), ..CommitPoint::default() };
         let worker = LocalWorker { config, last_request: Mutex::default() };
-        Ok(Cutover { migration, programs: Vec::new(), worker, point, baseline })
+        Ok(Cutover { migration, programs: Vec::new(), worker, losses: BTreeSet::new(), point, baseline })
     }
 }
 
 impl Cutover {
     pub(crate) async fn try_plan(&self) -> dm_cutover::Result<Repair> {
         let recorded = Recorded { point: &self.point, programs: &self.programs, baseline: &self.baseline };
-        Box::pin(Repair::plan(&self.migration, recorded)).await
+        Box::pin(Repair::plan(&self.migration, recorded, &self.losses)).await
     }
 
     /// The plan, whose findings must have these codes.
     pub(crate) async fn plan(&self, expected: &[u32]) -> Result<Repair> {
         let repair = ok(self.try_plan().await)?;
         ensure!(codes(repair.findings()) == expected, "{:#?}", repair.findings());
+        Ok(repair)
+    }
+
+    /// The plan must have these losses, which no acceptance passes. Returns the plan with the consent that they print.
+    pub(crate) async fn lose(&mut self, expected: &[u32]) -> Result<Repair> {
+        let refused = self.plan(expected).await?;
+        self.losses.clear();
+        for finding in refused.findings() {
+            ensure!(finding.severity == Severity::Fatal && finding.id.is_none(), "{finding:?}");
+            let printed = finding.fix.split_once("--lose ").and_then(|(_, rest)| rest.split('`').next());
+            self.losses.insert(printed.and_then(FindingId::parse).context("the id of the loss")?);
+        }
+        let repair = self.plan(expected).await?;
+        ensure!(repair.findings().iter().all(|finding| finding.severity == Severity::Warning));
         Ok(repair)
     }
 

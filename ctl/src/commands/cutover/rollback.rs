@@ -19,7 +19,7 @@ impl Invocation<'_> {
     pub(super) async fn roll_back(mut self, args: &RollbackArgs) -> Result<CommandOutput> {
         let request = RollbackRequest {
             task: self.link.task.clone(),
-            options: Some(args.options.to_options()),
+            options: Some(args.to_options()),
             method: args.method.clone().unwrap_or_default(),
             accept_partial_repair: args.accept_partial_repair,
             attended: true,
@@ -35,7 +35,7 @@ impl Invocation<'_> {
         }
         plan.msg.lines().for_each(say);
         if args.dry_run {
-            return self.dry_run(args.options.to_options(), Some(&plan.rollback_method)).await;
+            return self.dry_run(args.to_options(), Some(&plan.rollback_method)).await;
         }
         if is_discard && !args.yes {
             ask_consent()?;

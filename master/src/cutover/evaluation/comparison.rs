@@ -96,7 +96,7 @@ impl Comparison {
             run::migration(status.context, &cutover.task, &record.subtasks, cutover.options.clone(), progress)?;
         let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
         let recorded = Recorded { point: &point, programs: &cutover.programs, baseline };
-        let repair = Box::pin(Repair::plan(&forward, recorded)).await?;
+        let repair = Box::pin(Repair::plan(&forward, recorded, &migration.options.losses)).await?;
 
         let mut findings = repair.findings().to_vec();
         let mut summary = "The rows were not compared.".to_owned();

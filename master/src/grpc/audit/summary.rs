@@ -31,6 +31,7 @@ const FLAGS: &[&str] = &[
     "accounts",
     "administrator",
     "accept",
+    "lose",
     "command",
     "startTime",
     "binlogPos",
