@@ -35,7 +35,7 @@ pub use self::readiness::ineligibility;
 use self::{definitions::Definitions, problem::RepairProblem};
 use crate::{
     Blockers, Failure, Inventory, Migration, Result, Source, checklist,
-    write_block::{self, StrayWrites},
+    write_block::{self, StrayWrites, Strays},
 };
 
 /// The name of the [`baseline`] among the files of a cutover's record.
@@ -247,14 +247,13 @@ fn former_source(migration: &Migration) -> &Source {
 }
 
 /// The writes since the last look.
-async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Option<RepairProblem>> {
+async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Vec<RepairProblem>> {
     let (server, since) = (source.side(), strays.position().clone());
-    let problem = match strays.look(source).await? {
-        write_block::Strays::None => return Ok(None),
-        write_block::Strays::Last { what, position } => RepairProblem::Written { server, since, what, position },
-        write_block::Strays::Unknown => RepairProblem::BinlogGone { server, since },
-    };
-    Ok(Some(problem))
+    let Strays { last, has_gap } = strays.look(source).await?;
+    let gone = has_gap.then(|| RepairProblem::BinlogGone { server: source.side(), since: since.clone() });
+    let written =
+        last.map(|write| RepairProblem::Written { server, since, what: write.what, position: write.position });
+    Ok(written.into_iter().chain(gone).collect())
 }
 
 /// The former source's tables and sequences whose changes are logged apart from the transaction that makes them.

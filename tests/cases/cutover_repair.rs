@@ -161,7 +161,16 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     ensure!(sides.source.number("SELECT COUNT(*) FROM shop.t").await? == 3);
     let repair = cutover.lose(&[62641]).await?;
     ok(cutover.finish(repair).await?)?;
-    sides.have_same_rows(&["t", "fresh"]).await
+    sides.have_same_rows(&["t", "fresh"]).await?;
+
+    // A gap in the binlog does not hide the writes after it.
+    sides.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    let end = cutover.migration.sources[0].connect().await?.binlog_end().await?.context("a binlog")?;
+    sides.source.purge_binlogs_to(&end.position.file).await?;
+    cutover.lose(&[62642]).await?;
+    cutover.losses.clear();
+    sides.in_source(&["INSERT INTO t (id) VALUES (4)"]).await?;
+    cutover.lose(&[62641, 62642]).await.map(drop)
 }
 
 async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides) -> Result<()> {

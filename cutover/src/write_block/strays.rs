@@ -9,7 +9,10 @@ use dm_model::{BinlogPosition, TableName};
 
 use crate::{
     Result, Source,
-    write_block::binlog::{Cursor, Write},
+    write_block::{
+        binlog::{Cursor, Write},
+        query::rows,
+    },
 };
 
 /// Each look begins where the last one ended, the first at the commit point.
@@ -19,15 +22,11 @@ pub(crate) struct StrayWrites {
 }
 
 /// The result of a look.
-pub(crate) enum Strays {
-    None,
+pub(crate) struct Strays {
     /// The most recent write, so that any further one gives another result.
-    Last {
-        what: String,
-        position: BinlogPosition,
-    },
+    pub(crate) last: Option<Write>,
     /// The binlog was purged or reset, or the address leads to another server.
-    Unknown,
+    pub(crate) has_gap: bool,
 }
 
 impl StrayWrites {
@@ -43,16 +42,21 @@ impl StrayWrites {
         &self.cursor.location.position
     }
 
+    /// After a gap it reads the binlog that remains, so a consent to the gap passes no write that DM can see.
     pub(crate) async fn look(&mut self, source: &Source) -> Result<Strays> {
         let mut server = source.connect().await?;
-        match self.cursor.look(source, &mut server).await? {
-            Ok(None) => Ok(Strays::None),
-            Ok(Some(Write { what, position })) => Ok(Strays::Last { what, position }),
-            Err(_) => {
-                let Cursor { server_uuid, location, .. } = Cursor::at_end(source, &mut server).await?;
-                self.cursor = Cursor::for_last_write(server_uuid, location, self.scan.clone());
-                Ok(Strays::Unknown)
-            }
+        if let Ok(last) = self.cursor.look(source, &mut server).await? {
+            return Ok(Strays { last, has_gap: false });
         }
+        let Cursor { server_uuid, mut location, .. } = Cursor::at_end(source, &mut server).await?;
+        // Another server's binlog may begin before the cutover.
+        if server_uuid == self.cursor.server_uuid
+            && let Some([oldest]) = rows::<1>(&mut server, "SHOW BINARY LOGS").await?.into_iter().next()
+        {
+            location.position = BinlogPosition::new(oldest, BinlogPosition::FIRST_OFFSET);
+        }
+        self.cursor = Cursor::for_last_write(server_uuid, location, self.scan.clone());
+        let last = self.cursor.look(source, &mut server).await??;
+        Ok(Strays { last, has_gap: true })
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Cutover {
     pub(crate) programs: Vec<Program>,
     pub(crate) worker: LocalWorker,
     /// The values of `--lose`.
-    losses: BTreeSet<FindingId>,
+    pub(crate) losses: BTreeSet<FindingId>,
     point: CommitPoint,
     baseline: String,
 }
