@@ -19,6 +19,7 @@ mod validator;
 
 use dm_proto::pb;
 
+pub(crate) use self::results::is_proven;
 pub use self::{
     data::{Data, Effort, check},
     drain::Drain,

@@ -26,6 +26,7 @@ use dm_cutover_machine::{
 use dm_ddl::table::engine_without_transactions;
 use dm_model::{TableName, error::Report, human::plural};
 use dm_mysql::inspector::Inspector;
+use dm_proto::pb::ComparedTable;
 use dm_store::repair_fence;
 use dm_validation::reconciliation::{Mode, TablePair};
 pub use dm_validation::reconciliation::{Request, Tally};
@@ -34,7 +35,7 @@ use tokio::time::Instant;
 pub use self::readiness::ineligibility;
 use self::{definitions::Definitions, problem::RepairProblem};
 use crate::{
-    Blockers, Failure, Inventory, Migration, Result, Source, checklist,
+    Blockers, Failure, Inventory, Migration, Result, Source, checklist, proof,
     write_block::{self, StrayWrites, Strays},
 };
 
@@ -76,17 +77,20 @@ pub struct Measurement {
     pub elapsed: Duration,
 }
 
-/// How the table definitions of the two sides differ before a cutover, for [`Recorded::baseline`]. Empty for a task
-/// that cannot be rolled back by comparison.
+/// How the table definitions of the two sides differ before a cutover, and which of the `compared` tables may differ in
+/// their rows, for [`Recorded::baseline`]. Empty for a task that cannot be rolled back by comparison.
 ///
 /// # Errors
 /// A server does not answer.
-pub async fn baseline(migration: &Migration, inventory: &Inventory) -> Result<String> {
+pub async fn baseline(migration: &Migration, inventory: &Inventory, compared: &[ComparedTable]) -> Result<String> {
     if ineligibility(migration, inventory).is_some() {
         return Ok(String::new());
     }
     let definitions = Box::pin(Definitions::compare(migration, inventory)).await?;
-    Ok(Vec::from_iter(definitions.differences()).join("\n"))
+    let mut lines = definitions.differences();
+    let unproven = compared.iter().filter(|table| !proof::is_proven(table));
+    lines.extend(unproven.map(|table| readiness::unproven_line(&table.table)));
+    Ok(Vec::from_iter(lines).join("\n"))
 }
 
 /// Ends the permission of any worker to write to the former source, on which `session` is. A transaction of a worker that
@@ -109,12 +113,13 @@ impl Repair {
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Failure::unless_empty(Vec::from_iter(ineligibility(migration, &inventory)))?;
         let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
-        let mut findings = definitions.findings(migration, &recorded.baseline.lines().map(str::to_owned).collect());
+        let baseline: BTreeSet<String> = recorded.baseline.lines().map(str::to_owned).collect();
+        let mut findings = definitions.findings(migration, &baseline);
 
         let (source, tables) = (former_source(migration), definitions.tables().to_vec());
         let triggers: Vec<Program> =
             recorded.programs.iter().filter(|program| program.role == Role::SourceTrigger).cloned().collect();
-        findings.extend(readiness::of_tables(migration, &inventory, consented));
+        findings.extend(readiness::of_tables(migration, &inventory, &baseline, consented));
         findings.extend(Box::pin(readiness::of_server(source, &tables, &triggers)).await?);
 
         migration.say(format!("the binlog of {}, in which DM looks for writes since the cutover", source.side()));

@@ -217,6 +217,9 @@ async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
     sides.in_source(&["ALTER TABLE t DROP PRIMARY KEY"]).await?;
     let mut cutover = sides.cut_over("", ignored).await?;
     cutover.lose(&[62652]).await?;
+    cutover.losses.clear();
+    cutover.leave_unproven("`moved`.`t`").await?;
+    cutover.lose(&[62652, 62654]).await?;
     cutover.migration.options.skipped = vec!["moved.t".to_owned()];
     cutover.lose(&[62653]).await?;
     Ok(())

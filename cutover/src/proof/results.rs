@@ -16,6 +16,7 @@ use crate::{
 };
 
 const NO_RESULT: &str = "validation has no current result yet";
+const IGNORED: &str = "except for differences that were ignored";
 
 /// What the validators have stored about the target tables.
 pub(crate) struct Results {
@@ -41,7 +42,7 @@ pub(crate) async fn read(
                 table.state = TableState::Different(format!("see `dmctl validation show-error {task}`"));
             }
             if ignored.contains(&table.source) {
-                table.notes.push("except for differences that were ignored".to_owned());
+                table.notes.push(IGNORED.to_owned());
             }
             records.insert((source_idx, table.source.clone()), table);
         }
@@ -79,6 +80,11 @@ pub(crate) async fn read(
     Ok(Results { tables, pending })
 }
 
+/// Whether the target has exactly the source's rows of the table.
+pub(crate) fn is_proven(table: &ComparedTable) -> bool {
+    table.result() == TableResult::Equal && table.notes.iter().all(|note| note != IGNORED)
+}
+
 /// About the tables that differ or cannot be compared. The pending ones are left to the caller.
 pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[Validator]) -> Vec<Finding> {
     let Results { tables, pending } = results;
@@ -94,4 +100,18 @@ pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[V
         list(reasons()).map(|tables| ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(reasons()));
     let no_tables = tables.is_empty().then(|| ProofProblem::NoTables.to_finding(Severity::Fatal));
     [no_tables, different, incomplete].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_with_ignored_differences_is_not_proven() {
+        let mut table = ComparedTable::default();
+        table.set_result(TableResult::Equal);
+        assert!(is_proven(&table));
+        table.notes.push(IGNORED.to_owned());
+        assert!(!is_proven(&table));
+    }
 }

@@ -44,6 +44,8 @@ pub(super) enum RepairProblem {
     IgnoredWithoutKey { table: TableName },
     #[error("the cutover has skipped {table}, so the former source will lack the target's writes to that table")]
     Skipped { table: TableName },
+    #[error("the cutover has not proven {table} equal, so the repair may delete rows that the target never had")]
+    Unproven { table: TableName },
 }
 
 impl Coded for RepairProblem {
@@ -78,6 +80,7 @@ impl Coded for RepairProblem {
             Self::Replica { .. } => (62650, "If the former source was promoted, run RESET REPLICA ALL there."),
             Self::NoDefault { .. } => (62651, "Give the column a default in the former source."),
             Self::IgnoredWithoutKey { .. } => (62652, "Save the values of the ignored columns if you need them."),
+            Self::Unproven { .. } => (62654, "Save that table of the former source if you need those rows."),
             Self::Skipped { .. } => {
                 (62653, "Copy what you need of that table to the former source yourself, after the rollback.")
             }

@@ -35,13 +35,26 @@ pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Fin
     Some(Finding::new(Severity::Fatal, &problem))
 }
 
-/// The findings about what the task has left out: skipped tables, and ignored columns.
-pub(super) fn of_tables(migration: &Migration, inventory: &Inventory, consented: &BTreeSet<FindingId>) -> Vec<Finding> {
+/// The line of a baseline that says that the cutover has not proven the rows of the target's `table` equal.
+pub(super) fn unproven_line(table: &str) -> String {
+    format!("unproven {table}").replace(char::is_control, " ")
+}
+
+/// The findings about what the target may never have had: skipped and unproven tables, and ignored columns.
+pub(super) fn of_tables(
+    migration: &Migration,
+    inventory: &Inventory,
+    baseline: &BTreeSet<String>,
+    consented: &BTreeSet<FindingId>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     for table in inventory.tables.values() {
         if migration.skips(&table.name) {
             findings.push(Finding::of_loss(&RepairProblem::Skipped { table: table.name.clone() }, consented));
             continue;
+        }
+        if baseline.contains(&unproven_line(&table.name.to_string())) {
+            findings.push(Finding::of_loss(&RepairProblem::Unproven { table: table.name.clone() }, consented));
         }
         for shard in table.shards.iter().filter(|shard| !shard.projection.keeps_all()) {
             let Some(def) = definitions::parse(&shard.create_sql) else { continue };

@@ -83,7 +83,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     } else {
         (Box::pin(evaluate_task(&status, migration)).await?, None)
     };
-    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables: _ } = evaluation;
+    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables } = evaluation;
     let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
     if n_bytes > MAX_STORED_BYTES {
         return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
@@ -92,7 +92,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         run.store(&format!("{name}.sql"), text).await?;
     }
     if checklist.is_ready() && migration.options.rollback.is_none() {
-        run.store(repair::BASELINE, &Box::pin(repair::baseline(migration, &inventory)).await?).await?;
+        run.store(repair::BASELINE, &Box::pin(repair::baseline(migration, &inventory, &tables)).await?).await?;
     }
     let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();
     while programs.peek().is_some() {

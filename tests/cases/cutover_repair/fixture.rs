@@ -16,6 +16,7 @@ use dm_cutover_machine::{
 };
 use dm_model::error::Report;
 use dm_mysql::inspector::Inspector;
+use dm_proto::pb::{ComparedTable, TableResult};
 use dm_tests::{Server, ServerOptions, Version, config_text, contents};
 use tokio::sync::watch;
 
@@ -96,7 +97,7 @@ impl Sides {
         let migration = Migration::new(vec![config.clone()], Options::default(), watch::channel(String::new()).0)?;
         let migration = migration.context("a subtask")?;
         let inventory = ok(Box::pin(Inventory::read(&migration)).await)?;
-        let baseline = ok(Box::pin(repair::baseline(&migration, &inventory)).await)?;
+        let baseline = ok(Box::pin(repair::baseline(&migration, &inventory, &[])).await)?;
         let mut server = migration.sources[0].connect().await?;
         let end = (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
         let point = CommitPoint { sources: [(config.id.source.clone(), end)].into(), ..CommitPoint::default() };
@@ -116,6 +117,15 @@ impl Cutover {
         let repair = ok(self.try_plan().await)?;
         ensure!(codes(repair.findings()) == expected, "{:#?}", repair.findings());
         Ok(repair)
+    }
+
+    /// Records that validation could not compare the target's `table` at the cutover.
+    pub(crate) async fn leave_unproven(&mut self, table: &str) -> Result<()> {
+        let mut compared = ComparedTable { table: table.to_owned(), ..ComparedTable::default() };
+        compared.set_result(TableResult::NotCompared);
+        let inventory = ok(Box::pin(Inventory::read(&self.migration)).await)?;
+        self.baseline = ok(Box::pin(repair::baseline(&self.migration, &inventory, &[compared])).await)?;
+        Ok(())
     }
 
     /// The plan must have these losses, which no acceptance passes. Returns the plan with the consent that they print.
