@@ -341,6 +341,12 @@ fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Option
     if compares && given.reverse == Some(true) {
         return Err(bad("--reverse", "the method compare starts no replication".to_owned()));
     }
+    if compares && !given.skip.is_empty() {
+        return Err(bad(
+            "--skip",
+            "the method compare repairs every table that the cutover has not skipped".to_owned(),
+        ));
+    }
     if !compares && !given.lose.is_empty() {
         return Err(bad("--lose", "only the method compare of a rollback takes it".to_owned()));
     }
@@ -383,6 +389,13 @@ pub(super) fn failed(failure: Failure) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_comparison_skips_no_table() {
+        let given = pb::CutoverOptions { skip: vec!["shop.log".to_owned()], ..Default::default() };
+        assert!(options(given.clone(), Some(Method::Reverse)).is_ok());
+        assert!(options(given, Some(Method::Compare)).is_err());
+    }
 
     #[test]
     fn only_a_comparison_takes_consent_to_a_loss_and_it_is_no_acceptance() {
