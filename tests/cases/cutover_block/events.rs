@@ -83,5 +83,8 @@ pub(crate) async fn an_event_that_dm_cannot_read_is_not_ready(shop: &Shop<'_>) -
     shop.run(&["DROP EVENT crm.sales", &dynamic]).await?;
     let opaque = shop.survey(with(BlockKind::External)).await?.finds(&[61507])?;
     ensure!(opaque.survey.item.severity() == Some(Severity::Blocks));
+    shop.run(&["DROP EVENT crm.sales", &dynamic.replace("@text", "@other")]).await?;
+    let edited = shop.survey(with(BlockKind::External)).await?.finds(&[61507])?;
+    ensure!(edited.survey.item.findings[0].id != opaque.survey.item.findings[0].id);
     Ok(())
 }

@@ -74,7 +74,7 @@ impl Events {
         if !opaque.is_empty() {
             let problem =
                 BlockProblem::OpaqueEvents { side: side(), events: short_list(opaque.iter().map(|it| &it.name)) };
-            let events = opaque.iter().map(|it| format!("{} {}", side(), it.name));
+            let events = opaque.iter().map(|it| format!("{} {} {}", side(), it.name, it.body));
             this.findings.push(problem.to_finding(Severity::Blocks).about(events));
         }
         Ok(this)
