@@ -29,11 +29,14 @@ const RESET: Code = Code::new(
      `start-task --start-time` or `--remove-meta`.",
 );
 
-/// By configuration and file name. Each answer takes a binlog stream, so subtasks that start together share it.
-static FIRST_TIMES: Answers<(DbConfig, String), UnixMillis> = Answers::new();
+/// By configuration, server and file name; a configuration may list several servers. Each answer takes a binlog stream,
+/// so subtasks that start together share it.
+static FIRST_TIMES: Answers<(DbConfig, String, String), UnixMillis> = Answers::new();
+/// An answer hides a reset that follows it, and a start may have waited for hours. Creation times have this resolution.
+const MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Compares the stored identity with the source's files. Returns the identity that has to be stored, if it is a new
-/// one. The comparison accepts what another subtask has read since this start has `begun`.
+/// one. The comparison accepts what another subtask has read since this start has `begun`, within [`MAX_AGE`].
 ///
 /// # Errors
 /// 60033 when the file was created at another time. If the source does not have the file any more, nothing is compared
@@ -52,7 +55,7 @@ pub(crate) async fn check(
     let files = source.log_listing().await?;
     let stored = stored.filter(|stored| stored.server == *server);
     if let Some(stored) = stored.filter(|stored| files.all.contains(&stored.file)) {
-        let found = created(source, &files, &stored.file, begun.elapsed()).await?;
+        let found = created(source, &files, &stored.file, begun.elapsed().min(MAX_AGE)).await?;
         if found != stored.created {
             return Err(reset(&stored.file, stored.created, found));
         }
@@ -72,7 +75,7 @@ async fn created(source: &Source, files: &LogListing, file: &str, max_age: Durat
     // A relay log that is not being written has not noticed a reset.
     let first_time = if files.on_server.iter().any(|name| name == file) {
         let server = source.without_relay();
-        let key = (server.connector.config().clone(), file.to_owned());
+        let key = (server.connector.config().clone(), source.facts.server_uuid.clone(), file.to_owned());
         *FIRST_TIMES.get(key, max_age, Box::pin(start_time::first_time(&server, file))).await?
     } else {
         start_time::first_time(source, file).await?
