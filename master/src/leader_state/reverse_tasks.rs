@@ -8,12 +8,13 @@ use dm_state::{State, record::CutoverRecord};
 use super::{statuses::Statuses, subtask_status};
 
 /// What is wrong with the reverse task that the cutover has started. `None` while a rollback runs, which pauses that task.
+/// A rollback itself has none: it starts the user's own task again, on which no rollback depends.
 pub(crate) fn trouble(state: &State, record: &CutoverRecord, statuses: &Statuses) -> Option<Trouble> {
     let cutover = &record.cutover;
     let has_started =
         cutover.is_committed() && cutover.has_entered(Step::Reverse) && cutover.step != Some(Step::Reverse);
     let is_rolling_back = state.way_back(record).is_some_and(|back| back.is_committed() || !back.is_settled());
-    if !has_started || is_rolling_back {
+    if !has_started || is_rolling_back || cutover.is_rollback() {
         return None;
     }
     let subtask = state.subtasks_of_task(&record.opposite).next()?;
@@ -22,6 +23,6 @@ pub(crate) fn trouble(state: &State, record: &CutoverRecord, statuses: &Statuses
 
 /// Each task whose cutover is in force, with the [`trouble`] of its reverse task.
 pub(crate) fn all(state: &State, statuses: &Statuses) -> Vec<(TaskName, Option<Trouble>)> {
-    let in_force = state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some());
+    let in_force = state.cutovers().filter(|record| state.revocable_cutover(&record.cutover.task).is_some());
     in_force.map(|record| (record.cutover.task.clone(), trouble(state, record, statuses))).collect()
 }

@@ -82,6 +82,18 @@ async fn a_reverse_task_that_is_behind_is_shown() -> Result<()> {
     shows(env, None, 0).await.map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_rollback_the_task_is_no_reverse_task() -> Result<()> {
+    let env = &start().await?;
+    env.cutover("lib", &[]).await?;
+    env.move_application("rollback lib", &[]).await?;
+
+    env.cluster.dmctl().ok(&["pause-task", "lib"]).await?;
+    let report = env.json("cutover status lib").await?;
+    ensure!(report["result"] == true && report["cutover"]["reverseTrouble"].is_null(), "{report}");
+    Ok(())
+}
+
 /// The table is that of a stock MediaWiki.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_with_a_myisam_table_is_ready_and_rolls_back_by_comparison() -> Result<()> {
