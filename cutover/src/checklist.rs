@@ -123,14 +123,16 @@ fn script_command(migration: &Migration, script: &str) -> String {
 
 /// The `dmctl prepare` for the migration's accounts. It names the task that the operator knows, and not its reverse task.
 fn prepare_command(migration: &Migration) -> String {
-    let task = if is_way_back(migration) { reverse_name(migration.task.as_str()) } else { migration.task.to_string() };
+    let is_rollback = migration.options.rollback.is_some();
+    let task = if is_rollback { reverse_name(migration.task.as_str()) } else { migration.task.to_string() };
     match migration.options.accounts.as_slice() {
         [] => format!("dmctl prepare {}", shell_word(&task)),
         named => format!("dmctl prepare {} --accounts {}", shell_word(&task), shell_word(&named.join(","))),
     }
 }
 
-/// Whether the task is a reverse task, whose target is the application's former server.
+/// Whether a cutover has created the task, so that its target is the application's former server. That holds in a
+/// rollback, and also in a cutover that follows one.
 fn is_way_back(migration: &Migration) -> bool {
     let id = reverse_source_id(&reverse_name(migration.task.as_str()));
     migration.sources.iter().all(|source| source.id().as_str() == id)

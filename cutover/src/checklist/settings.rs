@@ -77,7 +77,7 @@ pub(crate) async fn review(
         }
     }
     // A difference that was accepted for the cutover must not stand in the way of a rollback.
-    let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
+    let severity = if migration.options.rollback.is_some() { Severity::Warning } else { Severity::Blocks };
     let finding = |SettingDifference { variable, values, text: difference, assignment }| {
         if is_set_by_sessions(variable) {
             return Finding::new(Severity::Warning, &SettingNote::SetBySessions { difference });

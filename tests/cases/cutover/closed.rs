@@ -91,6 +91,11 @@ async fn after_a_rollback_the_task_is_no_reverse_task() -> Result<()> {
     env.cluster.dmctl().ok(&["pause-task", "lib"]).await?;
     let report = env.json("cutover status lib").await?;
     ensure!(report["result"] == true && report["cutover"]["reverseTrouble"].is_null(), "{report}");
+    env.cluster.dmctl().ok(&["resume-task", "lib"]).await?;
+
+    env.target.execute_as_root(&["SET GLOBAL time_zone = '+05:45'"]).await?;
+    let report = env.json("cutover lib --dry-run").await?;
+    ensure!(item(&report, "settings")?["state"] == "blocks", "{report}");
     Ok(())
 }
 
