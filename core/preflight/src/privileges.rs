@@ -1,4 +1,4 @@
-//! Finds all privileges that a migration will need, up to its cutover and the way back, so that the user has to ask an
+//! Finds all privileges that a migration will need, up to its cutover and a rollback, so that the user has to ask an
 //! administrator only once. Only those that the copy or replication cannot start without are an error.
 
 use std::collections::BTreeSet;
@@ -43,7 +43,8 @@ pub(crate) async fn check(
     wanted: &BTreeSet<TableName>,
 ) -> Result<String, Report> {
     let has_binlog = target.facts().log_bin && !target.facts().is_tidb;
-    let is_reversible = has_binlog && !migration.copy_only && !migration.is_merge();
+    // From TiDB, a rollback by comparison blocks the target and writes to the source, too.
+    let is_reversible = (has_binlog || target.facts().is_tidb) && !migration.copy_only && !migration.is_merge();
     let (mut sides, mut unmatched, mut may_have_objects) = (Vec::new(), None, false);
     for ((source, server), tables) in migration.sources.iter().zip(sources).zip(selected) {
         let mut side = Side::read(server, source.database_patterns(), tables).await?;

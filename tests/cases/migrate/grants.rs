@@ -1,4 +1,4 @@
-//! One round of the printed GRANT statements is enough for the copy, replication, the cutover and the way back,
+//! One round of the printed GRANT statements is enough for the copy, replication, the cutover and a rollback,
 //! which covers exactly what the task covered.
 
 use anyhow::{Result, ensure};
@@ -142,4 +142,17 @@ async fn the_copy_starts_without_the_privileges_of_the_cutover() -> Result<()> {
     let output = shop.migrate("mysql://mover@SRC/shop DST")?.prints("In sync").await?.output();
     ensure!(output.contains("CREATE USER") && output.matches("Run this on").count() == 1, "{output}");
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn the_statements_include_a_rollback_from_tidb() -> Result<()> {
+    let shop = Shop::start_with(Version::MARIADB_10_11, Version::TIDB, ServerOptions::default()).await?;
+    for server in [&shop.source, &shop.target] {
+        server.execute_as_root(&["CREATE USER mover"]).await?;
+    }
+    let output = shop.refuses("mysql://mover@SRC/shop mysql://mover@DST", "no database that 'mover'@'%' can see")?;
+    let (source, target) = output.split_once("Run this on the target").unwrap_or_default();
+    ensure!(source.contains("INSERT") && target.contains("CREATE USER"), "{output}");
+    run_printed(&shop, &output).await
 }
