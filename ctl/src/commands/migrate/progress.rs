@@ -162,12 +162,14 @@ impl Progress {
         let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
         if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
             self.was_in_sync = true;
-            let [prepare, check, cutover] = ["prepare", "check-statements", "cutover"].map(|name| self.command(name));
+            let [prepare, check, cutover, rollback] =
+                ["prepare", "check-statements", "cutover", "rollback"].map(|name| self.command(name));
             let text = if self.is_way_back {
                 "the former source has the target's changes".to_owned()
             } else {
                 format!(
-                    "In a second terminal, run the checks, and then move the application:\n{prepare}\n{check}\n{cutover} --dry-run\n{cutover}"
+                    "In a second terminal, run the checks, and then move the application:\n{prepare}\n{check}\n\
+                     {cutover} --dry-run\n{cutover}\nTo move it back: {rollback}"
                 )
             };
             lines.push(("In sync", text));
