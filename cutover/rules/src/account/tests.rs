@@ -243,3 +243,14 @@ fn a_definition_that_cannot_be_read_is_not_taken_for_an_empty_password() {
     assert!(case.plan().changes.is_empty());
     assert_eq!(case.faults(), ["Unresolved"]);
 }
+
+#[test]
+fn in_mysql_an_account_waits_for_its_password_with_a_hash_that_no_policy_refuses() {
+    let curve = "IDENTIFIED VIA ed25519 USING 'x'";
+    let source = catalog(Product::MariaDb, &[account("app", curve, &["SELECT ON `shop`.*"])]);
+    let creation = Case::new(source.clone(), mysql(&[])).plan().changes[0].to_sql("");
+    let options = creation.strip_prefix("CREATE USER `app`@`%` ").unwrap();
+    assert!(options.starts_with("IDENTIFIED WITH caching_sha2_password AS '$A$005$"), "{options}");
+    let waiting = marked(account("app", options, &["SELECT ON `my_shop`.*"]), &[curve]);
+    assert_eq!(Case::new(source, mysql(&[waiting])).faults(), ["Differs", "NeedsPassword"]);
+}

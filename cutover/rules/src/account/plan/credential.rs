@@ -15,6 +15,10 @@ use crate::account::{
     mark::Mark,
 };
 
+/// The hash of MySQL's own locked accounts, which no password matches. `validate_password` refuses an account without a
+/// password, even a locked one.
+const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHATMUSTNEVERBRBEUSED";
+
 /// Whether an account has the same password on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Password {
@@ -59,7 +63,7 @@ impl Credential<'_> {
         let is_comparable = own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
         match n_recorded {
             _ if current[0] == current[1] => Password::Same,
-            _ if other.has_empty_password() => Password::Differs,
+            _ if other.has_empty_password() || other.hash == NO_PASSWORD.as_bytes() => Password::Differs,
             2 => Password::Same,
             _ if self.request.adopts && !self.request.verified.contains(self.name) => Password::Differs,
             1 => Password::Unknown,
@@ -152,6 +156,9 @@ impl Credential<'_> {
             Some(clause) => self
                 .change(format!("CREATE USER {name} {clause}{rest}"))
                 .shown_as(format!("CREATE USER {name} IDENTIFIED <as in the source>{rest}")),
+            None if self.has_caching_sha2() => self
+                .change(format!("CREATE USER {name} IDENTIFIED WITH {CACHING_SHA2} AS '{NO_PASSWORD}'{rest}"))
+                .shown_as(format!("CREATE USER {name}{rest}")),
             None => self.change(format!("CREATE USER {name}{rest}")),
         }
     }
@@ -187,11 +194,15 @@ impl Credential<'_> {
         match self.target.catalog.platform.product {
             // It has no WITH before BY, and switches to the native plugin.
             Product::MariaDb => format!("IDENTIFIED BY {literal}"),
-            Product::MySql if self.target.plugins.contains(CACHING_SHA2) => {
+            Product::MySql if self.has_caching_sha2() => {
                 format!("IDENTIFIED WITH {CACHING_SHA2} BY {literal}")
             }
             Product::MySql | Product::TiDb => format!("IDENTIFIED WITH {NATIVE} BY {literal}"),
         }
+    }
+
+    fn has_caching_sha2(&self) -> bool {
+        self.target.catalog.platform.product == Product::MySql && self.target.plugins.contains(CACHING_SHA2)
     }
 
     fn has_other_tls(&self, account: &Account) -> bool {
