@@ -172,6 +172,11 @@ impl Catalog {
     }
 }
 
+/// Whether `host`, of an account or of a server, means the same machine.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.starts_with("127.") || host == "::1"
+}
+
 fn quoted(user: &str, host: &str) -> String {
     let user = quote_identifier(user);
     if host.is_empty() { user } else { format!("{user}@{}", quote_identifier(host)) }

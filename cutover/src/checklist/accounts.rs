@@ -69,6 +69,8 @@ impl Accounts {
         let destination = Destination {
             catalog,
             plugins,
+            has_tls: catalog::has_tls(&mut target).await?,
+            is_remote: is_remote(migration),
             tables: inventory.tables.values().map(|table| table.name.clone()).collect(),
             missing: objects.missing_names(),
             refused: objects.refused_names(),
@@ -131,6 +133,8 @@ impl Accounts {
             Fault::OnlyOnColumns(privileges) => {
                 (Severity::Blocks, AccountProblem::ColumnPrivileges { account, privileges }, String::new())
             }
+            Fault::NeedsTls => (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new()),
+            Fault::OnlyLocal => (Severity::Blocks, AccountProblem::OnlyLocal { account }, String::new()),
             Fault::Uncompared => (Severity::Warning, AccountProblem::Uncompared { account }, adopt),
             Fault::SourcesDisagree { is_certain } => {
                 let severity = if is_certain { Severity::Blocks } else { Severity::Warning };
@@ -157,6 +161,14 @@ pub async fn application_hashes(migration: &Migration, source: &Source) -> Resul
     server.read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name))).await?;
     databases.retain(|database: &String| !is_system_schema(database) && source.has_schema(database));
     Ok(account::application_hashes(&catalog, &databases, &migration.target.user))
+}
+
+/// Whether the target's host is another one than each source's, judged by their addresses.
+fn is_remote(migration: &Migration) -> bool {
+    let host = |db: &DbConfig| db.servers()[0].host.clone();
+    let target = host(&migration.target);
+    let is_same = |other: String| other == target || (account::is_loopback(&other) && account::is_loopback(&target));
+    !migration.sources.iter().map(|source| host(&source.config.from)).any(is_same)
 }
 
 /// `None`, with a finding, if the server refuses.

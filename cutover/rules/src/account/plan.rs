@@ -34,6 +34,10 @@ pub struct Destination<'a> {
     pub catalog: Catalog,
     /// The authentication plugins with which a client can log in.
     pub plugins: BTreeSet<String>,
+    /// False only if the server says that it has no TLS.
+    pub has_tls: bool,
+    /// It runs on another host than the sources.
+    pub is_remote: bool,
     /// The migrated tables, as opposed to views.
     pub tables: BTreeSet<TableName>,
     /// The views and routines that it does not have yet.
@@ -112,6 +116,10 @@ pub enum Fault {
     Unresolved(String),
     /// TiDB accepts a GRANT on columns, but may ignore it. The text lists the privileges.
     OnlyOnColumns(String),
+    /// The account requires TLS, which the target lacks.
+    NeedsTls,
+    /// The user can write, and can log in only from the server's own host, which changes.
+    OnlyLocal,
     /// The hashes have different salts or plugins, so the passwords may or may not be equal.
     Uncompared,
     /// The sources have different hashes, which is certain to mean different passwords only for hashes without a salt.

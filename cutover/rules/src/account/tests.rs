@@ -63,6 +63,8 @@ impl Case {
         let target = Destination {
             catalog: self.target.clone(),
             plugins: [login::NATIVE, login::CACHING_SHA2].into_iter().take(plugins).map(str::to_owned).collect(),
+            has_tls: self.target.platform.product == Product::MySql,
+            is_remote: true,
             tables: [TableName::new("my_shop", "t")].into(),
             missing: BTreeSet::new(),
             refused: BTreeSet::new(),
@@ -253,4 +255,24 @@ fn in_mysql_an_account_waits_for_its_password_with_a_hash_that_no_policy_refuses
     assert!(options.starts_with("IDENTIFIED WITH caching_sha2_password AS '$A$005$"), "{options}");
     let waiting = marked(account("app", options, &["SELECT ON `my_shop`.*"]), &[curve]);
     assert_eq!(Case::new(source, mysql(&[waiting])).faults(), ["Differs", "NeedsPassword"]);
+}
+
+#[test]
+fn an_account_that_requires_tls_cannot_use_a_target_without_it() {
+    let secure = |grant| account("app", &format!("{NATIVE} REQUIRE SSL"), &[grant]);
+    let faults = |product| {
+        Case::new(mysql(&[secure("SELECT ON `shop`.*")]), catalog(product, &[secure("SELECT ON `my_shop`.*")])).faults()
+    };
+    assert!(faults(Product::MySql).is_empty());
+    assert_eq!(faults(Product::TiDb), ["NeedsTls"]);
+}
+
+#[test]
+fn a_writer_for_localhost_cannot_reach_a_target_on_another_host() {
+    let local = |grant| Account { host: "localhost".into(), ..app(&[grant]) };
+    let is_reported =
+        |accounts: &[Account]| Case::new(mysql(accounts), mysql(&[])).faults().contains(&"OnlyLocal".to_owned());
+    assert!(is_reported(&[local("INSERT ON `shop`.*")]));
+    assert!(!is_reported(&[local("SELECT ON `shop`.*")]));
+    assert!(!is_reported(&[local("INSERT ON `shop`.*"), app(&["INSERT ON `shop`.*"])]));
 }

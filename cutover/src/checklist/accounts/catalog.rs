@@ -94,13 +94,18 @@ pub(super) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> 
         return Ok(server.query::<String>(sql).await?.into_iter().collect());
     }
     // TiDB has no RSA key exchange, so a client sends its password only over TLS.
-    let tls: Vec<(String, String)> = server.query("SHOW VARIABLES LIKE 'have_ssl'").await?;
     let mut plugins = vec!["mysql_native_password", "auth_socket"];
-    if tls.iter().any(|(_, value)| value == "YES") {
+    if has_tls(server).await? {
         plugins.extend(["caching_sha2_password", "tidb_sm3_password", "tidb_auth_token"]);
         plugins.extend(["authentication_ldap_simple", "authentication_ldap_sasl"]);
     }
     Ok(plugins.into_iter().map(str::to_owned).collect())
+}
+
+/// MySQL 8.4 lacks the variable, and generates a certificate by itself.
+pub(super) async fn has_tls(server: &mut Inspector) -> Result<bool> {
+    let rows: Vec<(String, String)> = server.query("SHOW VARIABLES LIKE 'have_ssl'").await?;
+    Ok(rows.iter().all(|(_, value)| value == "YES"))
 }
 
 /// TiDB does not escape the salt of a hash, which may contain quotes.

@@ -31,6 +31,10 @@ pub(crate) enum AccountProblem {
     Refused { server: Address, statement: String, reason: String },
     #[error("the plan has changed since it was shown")]
     PlanChanged,
+    #[error("{account} requires TLS, which the target does not offer")]
+    NeedsTls { account: String },
+    #[error("{account} can log in only from the server's own host, and the target runs on another one")]
+    OnlyLocal { account: String },
 }
 
 impl Coded for AccountProblem {
@@ -66,6 +70,11 @@ impl Coded for AccountProblem {
                 (61766, "Remove the cause, and repeat the command. It continues where it has stopped.")
             }
             Self::PlanChanged => (61767, "Repeat the command, and review the new plan."),
+            Self::NeedsTls { .. } => (61768, "Configure a certificate in the target."),
+            Self::OnlyLocal { .. } => (
+                61769,
+                "Give that user an account for the application's host in the source, and run `dmctl prepare`. If its clients move to the target's host, accept this finding.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

@@ -15,7 +15,7 @@ use super::{
     wanted::{self, Wanted, is_listed},
 };
 use crate::{
-    account::{Account, Catalog, Class, PUBLIC, mark::Mark, quoted, rights::Reader},
+    account::{Account, Catalog, Class, PUBLIC, is_loopback, mark::Mark, quoted, rights::Reader},
     routes::Routes,
 };
 
@@ -245,11 +245,27 @@ impl<'a> Planner<'a> {
             let is_certain = own.native_hash().is_some() && others.iter().any(|login| login.native_hash().is_some());
             faults.push(Fault::SourcesDisagree { is_certain });
         }
+        if wanted.logs_in && !own.tls.is_empty() && !self.target.has_tls {
+            faults.push(Fault::NeedsTls);
+        }
+        if wanted.logs_in && self.target.is_remote && !self.request.is_rollback && self.writes_only_locally(wanted) {
+            faults.push(Fault::OnlyLocal);
+        }
         let on_columns = wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));
         if wanted.logs_in && !on_columns.is_empty() && self.target.catalog.platform.product == Product::TiDb {
             faults.push(Fault::OnlyOnColumns(on_columns.describe()));
         }
         faults
+    }
+
+    /// Whether the account can write, and its user has no account for a remote host. Local readers are usually tools of
+    /// the server's host, such as backups.
+    fn writes_only_locally(&self, wanted: &Wanted<'_>) -> bool {
+        let copied = self.wanted.values().filter(|other| other.logs_in).map(|other| other.account);
+        let present = self.target.catalog.accounts.iter().filter(|account| account.can_log_in());
+        let mut of_user = copied.chain(present).filter(|account| account.user == wanted.account.user);
+        wanted.attainable.0.iter().any(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege))
+            && of_user.all(|account| is_loopback(&account.host))
     }
 
     /// An account that no source has, and that DM has created, or would unlock in a rollback. `None` for any other.
