@@ -133,6 +133,9 @@ impl Accounts {
             Fault::OnlyOnColumns(privileges) => {
                 (Severity::Blocks, AccountProblem::ColumnPrivileges { account, privileges }, String::new())
             }
+            Fault::GainsByMerge(privileges) => {
+                (Severity::Blocks, AccountProblem::GainsByMerge { account, privileges }, String::new())
+            }
             Fault::NeedsTls => (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new()),
             Fault::OnlyLocal => (Severity::Blocks, AccountProblem::OnlyLocal { account }, String::new()),
             Fault::Uncompared => (Severity::Warning, AccountProblem::Uncompared { account }, adopt),

@@ -7,6 +7,7 @@
 mod credential;
 mod planner;
 mod privileges;
+mod shards;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,6 +117,8 @@ pub enum Fault {
     Unresolved(String),
     /// TiDB accepts a GRANT on columns, but may ignore it. The text lists the privileges.
     OnlyOnColumns(String),
+    /// The task merges databases, and the account has the privileges that the text lists on only some of them.
+    GainsByMerge(String),
     /// The account requires TLS, which the target lacks.
     NeedsTls,
     /// The user can write, and can log in only from the server's own host, which changes.

@@ -49,16 +49,19 @@ struct Case {
     own_locks: Vec<plan::Account>,
     is_rollback: bool,
     adopts: bool,
+    /// The databases that are routed to `my_shop`.
+    databases: &'static [&'static str],
 }
 
 impl Case {
     fn new(source: Catalog, target: Catalog) -> Self {
-        Self { source, target, own_locks: Vec::new(), is_rollback: false, adopts: false }
+        Self { source, target, own_locks: Vec::new(), is_rollback: false, adopts: false, databases: &["shop"] }
     }
 
     fn plan(&self) -> Plan {
         let objects = ["t", "v", "Buy"].map(|name| (TableName::new("shop", name), TableName::new("my_shop", name)));
-        let routes = Routes { databases: [("shop".into(), "my_shop".into())].into(), objects: objects.into() };
+        let databases = self.databases.iter().map(|name| ((*name).to_owned(), "my_shop".to_owned())).collect();
+        let routes = Routes { databases, objects: objects.into() };
         let plugins = if self.target.platform.product == Product::MySql { 2 } else { 1 };
         let target = Destination {
             catalog: self.target.clone(),
@@ -275,4 +278,15 @@ fn a_writer_for_localhost_cannot_reach_a_target_on_another_host() {
     assert!(is_reported(&[local("INSERT ON `shop`.*")]));
     assert!(!is_reported(&[local("SELECT ON `shop`.*")]));
     assert!(!is_reported(&[local("INSERT ON `shop`.*"), app(&["INSERT ON `shop`.*"])]));
+}
+
+#[test]
+fn a_privilege_on_only_some_shards_of_a_merge_is_reported() {
+    let faults = |grants: &[&str]| {
+        let case = Case::new(mysql(&[app(grants)]), mysql(&[]));
+        Case { databases: &["shop", "shop2"], ..case }.plan().faults.into_iter().map(|(_, fault)| fault)
+    };
+    assert!(faults(&["SELECT ON `shop%`.*"]).all(|fault| matches!(fault, Fault::Differs(_))));
+    let gain = Fault::GainsByMerge("DELETE ON `my_shop`.*".to_owned());
+    assert!(faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain));
 }

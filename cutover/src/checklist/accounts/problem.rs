@@ -35,6 +35,8 @@ pub(crate) enum AccountProblem {
     NeedsTls { account: String },
     #[error("{account} can log in only from the server's own host, and the target runs on another one")]
     OnlyLocal { account: String },
+    #[error("{account} gains access to the rows of other shards by {privileges}")]
+    GainsByMerge { account: String, privileges: String },
 }
 
 impl Coded for AccountProblem {
@@ -70,6 +72,10 @@ impl Coded for AccountProblem {
                 (61766, "Remove the cause, and repeat the command. It continues where it has stopped.")
             }
             Self::PlanChanged => (61767, "Repeat the command, and review the new plan."),
+            Self::GainsByMerge { .. } => (
+                61770,
+                "If the account may use the rows of all shards, accept this finding. Otherwise lock it in the source before `dmctl prepare`.",
+            ),
             Self::NeedsTls { .. } => (61768, "Configure a certificate in the target."),
             Self::OnlyLocal { .. } => (
                 61769,

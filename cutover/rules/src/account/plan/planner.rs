@@ -12,15 +12,22 @@ use super::{
     Change, Destination, Fault, Origin, Plan, Request,
     credential::{Credential, Password},
     privileges::Grantee,
+    shards::Shard,
     wanted::{self, Wanted, is_listed},
 };
 use crate::{
-    account::{Account, Catalog, Class, PUBLIC, is_loopback, mark::Mark, quoted, rights::Reader},
+    account::{
+        Account, Catalog, Class, PUBLIC, is_loopback,
+        mark::Mark,
+        quoted,
+        rights::{Reader, Rights},
+    },
     routes::Routes,
 };
 
 pub(super) struct Planner<'a> {
     wanted: BTreeMap<String, Wanted<'a>>,
+    shards: Vec<Shard<'a>>,
     target: &'a Destination<'a>,
     in_target: Reader<'a>,
     request: Request<'a>,
@@ -48,7 +55,8 @@ impl<'a> Planner<'a> {
         let knows_history = |catalog: &Catalog| catalog.is_mariadb() && catalog.platform.version >= (10, 3, 4);
         let has_history = knows_history(&target.catalog) && sources.iter().all(|source| knows_history(&source.catalog));
         let in_target = Reader { catalog: &target.catalog, routes: own_names, has_history };
-        Self { wanted: wanted::collect(sources, target, in_target, request), target, in_target, request }
+        let wanted = wanted::collect(sources, target, in_target, request);
+        Self { wanted, shards: Shard::all_in(sources), target, in_target, request }
     }
 
     pub(super) fn run(&self) -> Plan {
@@ -244,6 +252,10 @@ impl<'a> Planner<'a> {
         if wanted.logs_in && !others.is_empty() {
             let is_certain = own.native_hash().is_some() && others.iter().any(|login| login.native_hash().is_some());
             faults.push(Fault::SourcesDisagree { is_certain });
+        }
+        let gained = Rights(self.shards.iter().flat_map(|shard| shard.gained_by(wanted).0).collect());
+        if wanted.logs_in && !gained.is_empty() {
+            faults.push(Fault::GainsByMerge(gained.describe()));
         }
         if wanted.logs_in && !own.tls.is_empty() && !self.target.has_tls {
             faults.push(Fault::NeedsTls);
