@@ -95,7 +95,11 @@ impl Accounts {
             n_accounts => format!("Checked {} with access to the migrated databases.", plural(n_accounts, "account")),
         }];
         sentences.extend(self.notes());
-        Item::new(Topic::Accounts, sentences.join(" "), self.findings(|_| true))
+        let item = Item::new(Topic::Accounts, sentences.join(" "), self.findings(|_| true));
+        match self.plan.faults.iter().filter(|(_, fault)| *fault == Fault::Uncompared).count() {
+            0 => item,
+            n_uncompared => item.with_evidence(format!("all but {}", plural(n_uncompared, "password"))),
+        }
     }
 
     /// The findings that the plan's statements do not remove.
@@ -138,7 +142,7 @@ impl Accounts {
             }
             Fault::NeedsTls => (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new()),
             Fault::OnlyLocal => (Severity::Blocks, AccountProblem::OnlyLocal { account }, String::new()),
-            Fault::Uncompared => (Severity::Warning, AccountProblem::Uncompared { account }, adopt),
+            Fault::Uncompared => (Severity::NotChecked, AccountProblem::Uncompared { account }, adopt),
             Fault::SourcesDisagree { is_certain } => {
                 let severity = if is_certain { Severity::Blocks } else { Severity::Warning };
                 (severity, AccountProblem::SourcesDisagree { account }, String::new())

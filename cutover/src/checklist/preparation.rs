@@ -19,6 +19,7 @@ use dm_cutover_rules::{
     account::{Account, Condition, Plan},
     script,
 };
+use dm_model::error::Coded as _;
 use dm_mysql::{inspector::Inspector, text::literal};
 
 use self::administrator::{Administrator, with_login};
@@ -167,7 +168,9 @@ impl Preview {
 
     /// Whether accounts, views and routines need nothing more. Settings may still differ.
     pub fn is_complete(&self) -> bool {
-        let is_harmless = |finding: &Finding| finding.severity == Severity::Warning;
+        // Whoever runs the script sets the password, so DM can never compare it.
+        let uncompared = AccountProblem::Uncompared { account: String::new() }.code().number;
+        let is_harmless = |finding: &Finding| finding.severity == Severity::Warning || finding.code == uncompared;
         self.accounts.is_empty() && self.objects.is_empty() && self.findings.iter().all(is_harmless)
     }
 }

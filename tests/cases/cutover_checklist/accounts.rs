@@ -64,6 +64,8 @@ pub(crate) async fn a_password_that_is_rotated_after_the_script_is_noticed(shop:
         let refusal = Box::pin(apply(shop, Adoption::Refuse, "wrong")).await.err();
         ensure!(refusal.is_some_and(|error| error.to_string().contains("61764")));
         shop.target.execute_as_root(&["ALTER USER app IDENTIFIED BY 'old' ACCOUNT UNLOCK"]).await?;
+        let review = shop.review().await?;
+        ensure!(item(&review, Topic::Accounts).evidence.as_deref() == Some("all but 1 password"));
     }
     ensure!(blocking(shop).await?.is_empty());
 
