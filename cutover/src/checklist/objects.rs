@@ -313,11 +313,14 @@ impl Objects {
                 failing.insert(creation.title());
             }
         }
-        let uses = lacking.iter().filter(|(title, _)| failing.contains(*title));
-        let uses = Vec::from_iter(uses.map(|(title, names)| format!("{}, which {title} uses", short_list(names))));
+        let (mut uses, mut all) = (Vec::new(), Vec::new());
+        for (title, names) in lacking.iter().filter(|(title, _)| failing.contains(*title)) {
+            uses.push(format!("{}, which {title} uses", short_list(names)));
+            all.extend(names.iter().map(|name| format!("{title} {name}")));
+        }
         if !uses.is_empty() {
             let problem = ChecklistProblem::LackingDependencies { uses: short_list_of_clauses(&uses) };
-            self.findings.push(problem.blocks([]).about(&uses));
+            self.findings.push(problem.blocks([]).about(all));
         }
     }
 

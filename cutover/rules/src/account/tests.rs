@@ -290,3 +290,12 @@ fn a_privilege_on_only_some_shards_of_a_merge_is_reported() {
     let gain = Fault::GainsByMerge("DELETE ON `my_shop`.*".to_owned());
     assert!(faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain));
 }
+
+#[test]
+fn the_fault_of_somebody_elses_account_changes_with_each_of_its_privileges() {
+    let faults = |last| {
+        let grants = ["SELECT ON `my_shop`.*", "SELECT, INSERT, UPDATE, DELETE, ALTER, CREATE ON `crm`.*", last];
+        Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[account("app", SHA2, &grants)])).plan().faults
+    };
+    assert_ne!(faults("UPDATE ON `logs`.*"), faults("UPDATE ON `payroll`.*"));
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_cutover_rules::writes::Scope as _;
-use dm_model::{TableName, human::short_list, name::quote_identifier};
+use dm_model::{TableName, name::quote_identifier};
 use dm_proto::proxy::ClientSession;
 use dm_rules::block_allow::is_system_schema;
 
@@ -39,7 +39,8 @@ impl Remainder {
         let mut names: BTreeSet<_> = databases.map(|it| format!("database {}", quote_identifier(&it))).collect();
         let tables = session.tables.iter().map(|it| self.table(&it.database, &it.name));
         names.extend(tables.filter(|it| self.tables.contains(it)).map(|it| format!("table {it}")));
-        (!names.is_empty()).then(|| short_list(names))
+        // The list is complete, because the finding's id stands for it.
+        (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
     }
 
     fn table(&self, database: &str, name: &str) -> TableName {

@@ -218,6 +218,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Why an account that is not DM's cannot be used as it is, even with the right privileges on the migrated databases.
+    /// The list is complete, because the finding's id stands for it.
     fn foreign_use(&self, wanted: &Wanted<'_>, other: &Account) -> Option<String> {
         if wanted.is_role {
             return Some("DM would have to grant this role".to_owned());
@@ -228,7 +229,8 @@ impl<'a> Planner<'a> {
         if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
             gained.retain(|privilege| privilege.ends_with(" ON *.*"));
         }
-        (!gained.is_empty() && !self.request.is_rollback).then(|| format!("only there it has {}", short_list(gained)))
+        (!gained.is_empty() && !self.request.is_rollback)
+            .then(|| format!("only there it has {}", Vec::from_iter(gained).join(", ")))
     }
 
     /// Why DM writes no statement for an account.
