@@ -155,7 +155,7 @@ impl Objects {
                 objects.restorations = read.restorations;
             }
         }
-        objects.report_lacking(&lacking, &existing);
+        objects.report_lacking(&lacking, &existing, &current);
         let functions =
             Box::pin(Functions::read(migration, &mut target, &stored, &current, &mut objects.missing)).await?;
         objects.missing = target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing)).await?;
@@ -305,8 +305,9 @@ impl Objects {
     }
 
     /// Refuses the missing objects that would fail, and reports them with the target's equal ones, which fail, too.
-    fn report_lacking(&mut self, lacking: &Lacking, existing: &[Existing]) {
-        let mut failing = BTreeSet::from_iter(existing.iter().filter(|it| !it.differs).map(|it| it.creation.title()));
+    fn report_lacking(&mut self, lacking: &Lacking, existing: &[Existing], current: &[Creation]) {
+        let equal = existing.iter().filter(|it| !it.differs).map(|it| &it.creation).chain(current);
+        let mut failing = BTreeSet::from_iter(equal.map(Creation::title));
         for creation in &mut self.missing {
             if creation.refusal.is_none() && lacking.contains_key(&creation.title()) {
                 creation.refusal = Some(LACKS_DEPENDENCY.to_owned());

@@ -2,12 +2,15 @@
 
 use anyhow::{Context, Result, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
-use dm_cutover::Migration;
+use dm_cutover::{
+    Inventory, Migration,
+    checklist::{Adoption, ObjectPlan},
+};
 use dm_cutover_machine::{Options, checklist::Topic};
 use dm_tests::config_text;
 use tokio::sync::watch;
 
-use crate::fixture::{Shop, expect, item, review};
+use crate::fixture::{Shop, expect, item, ok, review};
 
 const RULES: &str = "mysql-instances: [{source-id: s1, block-allow-list: b, route-rules: [r, parts]}]
 block-allow-list: {b: {do-dbs: [shop], ignore-tables: [{db-name: shop, tbl-name: excluded}]}}
@@ -45,6 +48,14 @@ pub(crate) async fn what_a_program_names_must_exist(shop: &Shop<'_>) -> Result<(
     shop.create_programs("dm", &found).await?;
     shop.target.execute(&["INSERT INTO moved.orders () VALUES ()"]).await?;
     ensure!(shop.target.number("SELECT COUNT(*) FROM moved.excluded").await? == 1);
+
+    // A routine that DM has created earlier is checked again.
+    shop.source.execute(&["DROP TRIGGER shop.audited", "CREATE PROCEDURE shop.wipe() DELETE FROM excluded"]).await?;
+    let task = migration(shop)?;
+    let inventory = ok(Box::pin(Inventory::read(&task)).await)?;
+    ok(Box::pin(ObjectPlan::apply(&task, &inventory, Adoption::Refuse)).await)?;
+    shop.target.execute(&["DROP TRIGGER moved.audited", "DROP TABLE moved.excluded"]).await?;
+    expect(&review(&task).await?, Topic::Objects, &[62101])?;
     Ok(())
 }
 
