@@ -19,6 +19,8 @@ use tokio::{
     task::JoinHandle,
 };
 
+use crate::process::free_port;
+
 const SEED: [&str; 2] =
     ["CREATE USER IF NOT EXISTS 'dm'@'%' IDENTIFIED BY 'dm'", "GRANT ALL PRIVILEGES ON *.* TO 'dm'@'%'"];
 
@@ -45,7 +47,9 @@ pub(super) fn arguments(dir: &Path) -> Result<Vec<String>> {
     fs::write(at("tidb.toml"), format!("tmp-storage-path = '{}'\n", at("tmp")))?;
     Ok(vec![
         "--host=127.0.0.1".to_owned(),
-        "--report-status=false".to_owned(),
+        // TiDB reads the `cluster_` tables of information_schema through the status port, even its own part.
+        "--status-host=127.0.0.1".to_owned(),
+        format!("--status={}", free_port()?),
         "--store=unistore".to_owned(),
         "-L=warn".to_owned(),
         format!("--config={}", at("tidb.toml")),
