@@ -62,7 +62,10 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
     ensure!(items(&plan["neededPasswords"]).chain(items(&plan["settingChanges"])).next().is_none(), "{plan}");
     let unconfirmed = env.cluster.dmctl().run(&["prepare", "desk", "--admin", "root"]).await?;
     ensure!(unconfirmed.stderr.contains("add --yes") && env.target.number(n_accounts).await? == 0);
-    env.cutover("desk --accounts app", &[61555]).await?;
+    // Only a dry run compares the rows while another item blocks. A cutover would report them as pending.
+    env.cutover("desk --accounts app --dry-run", &[61555]).await?;
+    let refused = env.json("cutover desk --accounts app --quiet-time 200ms").await?;
+    ensure!(refused["cutover"]["cause"] == "not-ready" && refused.to_string().contains("61555"), "{refused}");
 
     let text = env.shown("prepare desk --yes").await?;
     ensure!(text.contains("--admin USER") && env.target.number(n_accounts).await? == 0, "{text}");
