@@ -10,6 +10,7 @@ use crate::{
     checklist::{Checklist, Finding},
     options::TrafficCommand,
     plan::{Plan, Program, Role},
+    rollback::{Method, Situation},
 };
 
 /// One attempt to move an application. Only [`Cutover::apply`] changes it. Times are those of the proposing leader.
@@ -184,6 +185,49 @@ impl Cutover {
             ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
+    }
+
+    /// The first of [`Method::ALL`] that can roll this cutover back.
+    pub fn best_method(&self, situation: Situation) -> Method {
+        if !situation.is_target_alive {
+            Method::Discard
+        } else if situation.is_reverse_running && !self.has_repair_begun {
+            Method::Reverse
+        } else if situation.is_comparable {
+            Method::Compare
+        } else {
+            Method::Discard
+        }
+    }
+
+    /// The cause of a [`Discard`](crate::Discard). The task replicates again if its checkpoint is still valid, and its target answers.
+    pub fn discard_cause(&self, is_target_alive: bool) -> Cause {
+        if is_target_alive && !self.has_written_back() { Cause::Abandoned } else { Cause::FellBack }
+    }
+
+    /// Whether this record moves the application back to its former source.
+    pub fn is_rollback(&self) -> bool {
+        self.options.rollback.is_some()
+    }
+
+    /// Whether this is a rollback by comparison, which has no task.
+    pub fn compares(&self) -> bool {
+        self.options.rollback == Some(Method::Compare)
+    }
+
+    /// Whether the cutover was committed, and its target is TiDB.
+    pub fn has_led_to_tidb(&self) -> bool {
+        self.commit_point.as_ref().is_some_and(|point| point.target_timestamp.is_some())
+    }
+
+    /// Whether a [`Discard`](crate::Discard) has taken this cutover back.
+    pub fn is_discarded(&self) -> bool {
+        self.commit_point.is_some() && self.undo.is_some()
+    }
+
+    /// Whether DM may have written changes of the target to the former source, and dropped its triggers for that.
+    pub fn has_written_back(&self) -> bool {
+        self.has_entered(Step::Reverse) || self.has_repair_begun
     }
 }
 

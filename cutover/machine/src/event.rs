@@ -11,13 +11,23 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Cause, CommitPoint, Cutover, Holds, Step,
     checklist::{Checklist, Finding},
-    options::{Reverse, TrafficCommand},
+    options::{Reverse, Traffic, TrafficCommand},
     plan::{Plan, Program},
-    rollback::Discard,
 };
 
 /// Later findings are only logged.
 const MAX_FINDINGS: usize = 50;
+
+/// An operator's decision to open the former source without the target's writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discard {
+    /// [`Cause::Abandoned`] if the task shall replicate again, and otherwise [`Cause::FellBack`].
+    pub cause: Cause,
+    /// Its switch and resume commands run once the former source is writable.
+    pub traffic: Traffic,
+    /// Consent to open a former source whose repair has begun, and was not completed.
+    pub accepts_partial_repair: bool,
+}
 
 /// The result of a step, or a decision of the leader or an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +239,19 @@ impl Cutover {
                 (None, Some(_)) => Err(EventRefusal::Committed),
                 (None, None) => Ok(()),
             },
+        }
+    }
+
+    fn check_discard(&self, cause: &Cause, accepts_partial_repair: bool) -> Result<(), EventRefusal> {
+        if !self.is_committed() {
+            Err(EventRefusal::NotCommitted)
+        } else if self.has_repair_begun && !accepts_partial_repair {
+            Err(EventRefusal::PartlyRepaired)
+        } else if *cause == Cause::FellBack || (*cause == Cause::Abandoned && !self.has_written_back()) {
+            Ok(())
+        } else {
+            // The task would apply the target's own writes to it again.
+            Err(EventRefusal::Reversed)
         }
     }
 

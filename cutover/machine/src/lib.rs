@@ -32,7 +32,7 @@ pub use self::{
     cause::Cause,
     cutover::{CommitPoint, Cutover, Holds, Stage},
     decide::{GRACE_MS, Next, View},
-    event::{Event, EventRefusal, Secret},
+    event::{Discard, Event, EventRefusal, Secret},
     options::Options,
     step::Step,
 };

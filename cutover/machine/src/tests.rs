@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
 
 use crate::{
-    Cause, CommitPoint, Cutover, Event, EventRefusal, GRACE_MS, Next, Options, Stage, Step, View,
+    Cause, CommitPoint, Cutover, Discard, Event, EventRefusal, GRACE_MS, Next, Options, Stage, Step, View,
     checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Reverse, Runner, Traffic, TrafficCommand},
     plan::{Plan, ReverseTask, Role},
-    rollback::{Discard, Method, Situation},
+    rollback::{Method, Situation},
 };
 
 const NOW: UnixMillis = UnixMillis(0);

@@ -11,9 +11,9 @@ use dm_cutover::{
     reverse::{self, Loss, Trouble},
 };
 use dm_cutover_machine::{
-    Cause, Cutover, Event, Options,
+    Cause, Cutover, Discard, Event, Options,
     plan::Role,
-    rollback::{Discard, Method, Situation},
+    rollback::{Method, Situation},
 };
 use dm_model::{SubtaskId, human, shell_word};
 use dm_proto::pb;

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use dm_cutover_machine::{
-    Cause, Cutover, Event, EventRefusal, Options, Step,
+    Cause, Cutover, Discard, Event, EventRefusal, Options, Step,
     checklist::{Finding, Item, Topic},
-    rollback::Discard,
 };
 use dm_model::{Revision, TaskName};
 use serde::{Deserialize, Serialize};

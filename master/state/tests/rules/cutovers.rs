@@ -1,11 +1,11 @@
 //! The rules that keep the cutovers of a task and of its reverse task apart.
 
 use dm_cutover_machine::{
-    Cause, CommitPoint, Event, EventRefusal, Options, Step,
+    Cause, CommitPoint, Discard, Event, EventRefusal, Options, Step,
     checklist::{Checklist, Item, Topic},
     options::Traffic,
     plan::Plan,
-    rollback::{Discard, Method},
+    rollback::Method,
 };
 use dm_proxy_gate::{Order, Side};
 use dm_state::{

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_cutover_machine::{
-    Cause, Event, Options,
+    Cause, Discard, Event, Options,
     options::{Reverse, Runner, Traffic, TrafficCommand},
-    rollback::{Discard, Method},
+    rollback::Method,
 };
 use dm_proxy_gate::Policy;
 use dm_state::{
