@@ -175,7 +175,7 @@ impl Comparison<'_> {
             let Some(origin) = self.origin_of(&entry.name, &databases) else { continue };
             let Some(sql) = target.create_table(&entry.name).await? else { continue };
             let mut statements = Vec::new();
-            if let Ok((piece, _)) = self.translator.translate_create(&without_counter(&sql), &entry.name.schema) {
+            if let Ok((piece, _)) = self.translator.translate_create(&without_counter(&sql), &origin.schema) {
                 let database = quote_identifier(&origin.schema);
                 if !databases.contains(&origin.schema) {
                     statements.push(format!("CREATE DATABASE IF NOT EXISTS {database}"));
