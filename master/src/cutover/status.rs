@@ -356,11 +356,13 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
     }
     let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let own = |flag: &str| format!("{}{flag}", rollback_plan::command(cutover.task.as_str(), cutover.is_rollback()));
-    let verb = |verb: &str| format!("dmctl cutover {verb} {task}");
     if status.needs_decision {
         let plan = if cutover.is_committed() { "finish" } else { "undo" };
-        advise(&format!("If nobody has changed the servers, let the leader {plan} the cutover:"), verb("continue"));
-        advise("If you have finished or undone it by hand, delete its record:", verb("forget"));
+        advise(
+            &format!("If nobody has changed the servers, let the leader {plan} the cutover:"),
+            format!("dmctl cutover continue {task}"),
+        );
+        advise("If you have finished or undone it by hand, delete its record:", format!("dmctl cutover forget {task}"));
         return steps;
     }
     if let Some(command) = cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands) {
@@ -392,7 +394,10 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             );
         }
         (Some(Cause::TimedOut { .. }), Stage::Undone) if !cutover.is_rollback() => {
-            advise("Remove the cause or raise --max-downtime, and measure the pause:", verb("rehearse"));
+            advise(
+                "Remove the cause or raise --max-downtime, and measure the pause:",
+                format!("dmctl cutover rehearse {task}"),
+            );
         }
         (None | Some(_), _) => {}
     }

@@ -135,6 +135,8 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             // The dry run of `prepare` exports password hashes.
             "dryRun" if method != "prepare" => return None,
             "attended" | "attends" | "compare" | "id" => {}
+            // Only a rollback has this flag, and the leader refuses a cutover that sets it.
+            "lose" if method.ends_with("_cutover") => {}
             "rehearse" if method != "start_cutover" => {}
             "rehearse" => verb = format!("{verb} rehearse"),
             "withFiles" => has_files = true,
