@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dm_cutover_rules::writers::{ServerSession, Transaction};
+use dm_model::error::Retry;
 use dm_mysql::{inspector::Inspector, replica_status};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     Migration, Result, Source,
@@ -19,6 +20,10 @@ pub(crate) const POLL: Duration = Duration::from_millis(5);
 pub(crate) const QUIET_POLL: Duration = Duration::from_millis(50);
 /// A transaction that DM does not kill gets this long to end by itself, before it is reported.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
+
+/// TiDB reads its `cluster_` tables through the status port of each tidb-server, and retries a closed one for minutes,
+/// regardless of `max_execution_time`.
+const CLUSTER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// In TiDB, SHOW PROCESSLIST has only the sessions of one tidb-server.
 const TIDB_SESSIONS: &str = "SELECT id, user, host, db, command, time, state, LEFT(info, 100) \
@@ -41,8 +46,18 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ser
             statement,
         })
     };
-    let sql = if server.facts().is_tidb { TIDB_SESSIONS } else { "SHOW PROCESSLIST" };
-    Ok(rows(server, sql).await?.into_iter().filter_map(session).collect())
+    let listed = if server.facts().is_tidb {
+        ask_all_tidb_servers(rows(server, TIDB_SESSIONS)).await?
+    } else {
+        rows(server, "SHOW PROCESSLIST").await?
+    };
+    Ok(listed.into_iter().filter_map(session).collect())
+}
+
+/// Limits a query of TiDB's `cluster_` tables. The connection cannot be used after the limit has passed.
+async fn ask_all_tidb_servers<T>(query: impl Future<Output = dm_mysql::Result<T>>) -> dm_mysql::Result<T> {
+    let problem = BlockProblem::StatusPort { seconds: CLUSTER_PATIENCE.as_secs() };
+    timeout(CLUSTER_PATIENCE, query).await.unwrap_or_else(|_| Err(dm_mysql::Error::caller(Retry::Never, problem)))
 }
 
 /// Whether the session runs a statement. Inside a trigger or routine, the process list may show the definer as its user.
@@ -71,7 +86,7 @@ pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut Serv
 /// Empty without PROCESS, which the survey reports.
 pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec<Transaction>> {
     if server.facts().is_tidb {
-        return listed_transactions(server, TIDB_TRANSACTIONS).await;
+        return ask_all_tidb_servers(listed_transactions(server, TIDB_TRANSACTIONS)).await;
     }
     let Some([_, _, status]) = rows_if_allowed(server, "SHOW ENGINE INNODB STATUS").await?.and_then(|mut it| it.pop())
     else {

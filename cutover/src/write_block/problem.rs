@@ -76,6 +76,8 @@ pub(crate) enum BlockProblem {
     Readers { side: Side, readers: String },
     #[error("DM's user in {side} may not list the clients that read its binlog")]
     HiddenReaders { side: Side },
+    #[error("TiDB has not listed the sessions of all its servers within {seconds} s")]
+    StatusPort { seconds: u64 },
     #[error("cannot {action}")]
     Refused {
         action: &'static str,
@@ -188,6 +190,10 @@ impl Coded for BlockProblem {
             Self::HiddenReaders { .. } => {
                 (62603, "Grant the privilege, or look for `Binlog Dump` in SHOW PROCESSLIST.")
             }
+            Self::StatusPort { .. } => (
+                62604,
+                "Start every tidb-server with `report-status = true`, and let each reach the status ports in `information_schema.tidb_servers_info`.",
+            ),
             Self::Refused { .. } => (60961, "Remove the cause that the server reports, and repeat the command."),
             Self::Unprivileged { .. } => (
                 60967,
