@@ -24,6 +24,7 @@ impl Respondent {
                 question::Body::Logins(_) => answer::Body::Logins(self.accounts.unknown_logins()),
                 question::Body::Survey(survey) => answer::Body::Census(self.survey(survey).await?),
                 question::Body::Workload(_) => answer::Body::Workload(self.recording.export().await?.into()),
+                question::Body::Mirror(_) => answer::Body::Error("it has no mirror".to_owned()),
             })
         };
         answer.await.unwrap_or_else(|error| answer::Body::Error(format!("{error:#}")))

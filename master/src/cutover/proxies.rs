@@ -176,7 +176,9 @@ async fn census(
     match leading.proxies.ask(proxy, question::Body::Survey(Survey { hashes, ..survey.clone() })).await {
         answer::Body::Census(census) => Ok(census),
         answer::Body::Error(reason) => Err(reason),
-        answer::Body::Logins(_) | answer::Body::Workload(_) => Err("it has sent no census".to_owned()),
+        answer::Body::Logins(_) | answer::Body::Workload(_) | answer::Body::Mirror(_) => {
+            Err("it has sent no census".to_owned())
+        }
     }
 }
 

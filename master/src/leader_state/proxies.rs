@@ -51,7 +51,10 @@ impl Proxies {
         let workloads = attached(state, task).iter().map(async |proxy| {
             let answer = match self.ask(proxy, question::Body::Workload(WorkloadRequest {})).await {
                 answer::Body::Workload(workload) => Some(workload),
-                answer::Body::Error(_) | answer::Body::Census(_) | answer::Body::Logins(_) => None,
+                answer::Body::Error(_)
+                | answer::Body::Census(_)
+                | answer::Body::Logins(_)
+                | answer::Body::Mirror(_) => None,
             };
             (proxy.name.clone(), answer)
         });

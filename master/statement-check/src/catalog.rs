@@ -5,13 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use dm_cutover::{Inventory, Result, Source};
+use dm_cutover::{Inventory, Migration, Result, Source};
 use dm_ddl::{
     ParseContext, SqlMode,
     table::{DataType, Index, IndexOn, Table, parse_create},
 };
-use dm_model::TableName;
+use dm_model::{Flavor, TableName};
 use dm_mysql::inspector::Inspector;
+use dm_proto::proxy::{MirrorCatalog, MirrorObject, MirrorObjects};
 use dm_statement::{Analysis, Relation, Side, verdict::TablePair};
 use dm_workload::Kind;
 use tokio::sync::mpsc;
@@ -35,6 +36,27 @@ struct Objects {
     relations: BTreeMap<TableName, Relation>,
     functions: BTreeSet<TableName>,
     ignores_case: bool,
+}
+
+/// Reads what a proxy's mirror must know about `source` and the target. `source` is the task's only one, as for every
+/// task with proxies.
+///
+/// # Errors
+/// A server cannot be read.
+pub async fn mirror_catalog(migration: &Migration, source: &Source) -> Result<MirrorCatalog> {
+    let inventory = Inventory::read(migration).await?;
+    let (mut server, mut target) = (source.connect().await?, migration.connect_target().await?);
+    let catalog = Catalog::read(&inventory, (0, source), &mut server, &mut target).await?;
+    // A proxy does not rewrite statements, so the application would not find a table under another name.
+    let keeps_name =
+        |name: &TableName| catalog.routes.get(name).is_some_and(|routed| catalog.source.key(routed) == *name);
+    Ok(MirrorCatalog {
+        source: Some(catalog.source.to_message(keeps_name)),
+        target: Some(catalog.target.to_message(|_| true)),
+        sql_mode: catalog.context.sql_mode.0,
+        mariadb: catalog.context.flavor == Flavor::MariaDb,
+        version: catalog.context.version.unwrap_or_default(),
+    })
 }
 
 impl Catalog {
@@ -154,6 +176,24 @@ impl Objects {
             table.columns.iter().filter(|it| is_exact(&it.data_type)).map(|it| it.name.clone()).collect();
         self.relations.entry(self.key(name)).or_insert(Relation::Table { columns, unique_keys, exact_numbers });
         Some(table)
+    }
+
+    fn to_message(&self, is_wanted: impl Fn(&TableName) -> bool) -> MirrorObjects {
+        let object = |name: &TableName, view_definition| MirrorObject {
+            database: name.schema.clone(),
+            name: name.table.clone(),
+            view_definition,
+        };
+        let relations =
+            self.relations.iter().filter(|(name, _)| is_wanted(name)).map(|(name, relation)| match relation {
+                Relation::Table { .. } => object(name, None),
+                Relation::View { definition } => object(name, Some(definition.clone())),
+            });
+        MirrorObjects {
+            relations: relations.collect(),
+            functions: self.functions.iter().map(|name| object(name, None)).collect(),
+            ignores_case: self.ignores_case,
+        }
     }
 
     fn key(&self, name: &TableName) -> TableName {

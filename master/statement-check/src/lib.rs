@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use self::run::Run;
 pub use self::{
+    catalog::mirror_catalog,
     item::checklist_item,
     job::{Job, Jobs, Throttles, decode_log, decode_proxied},
     message::Detail,

@@ -85,7 +85,9 @@ impl Thief {
                 question::Body::Logins(_) => {
                     answer::Body::Logins(Logins { logins: logins.iter().map(login).collect() })
                 }
-                question::Body::Workload(_) => answer::Body::Error("it records nothing".to_owned()),
+                question::Body::Workload(_) | question::Body::Mirror(_) => {
+                    answer::Body::Error("it records nothing".to_owned())
+                }
             };
             self.outbox.send(Up::Answer(Answer { id, body: Some(body) })).await?;
         }

@@ -17,7 +17,9 @@ pub(super) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<Nati
     match leading.proxies.ask(proxy, question::Body::Logins(LoginsRequest {})).await {
         answer::Body::Logins(shown) => Ok(shown.logins),
         answer::Body::Error(reason) => Err(reason),
-        answer::Body::Census(_) | answer::Body::Workload(_) => Err("it has sent no logins".to_owned()),
+        answer::Body::Census(_) | answer::Body::Workload(_) | answer::Body::Mirror(_) => {
+            Err("it has sent no logins".to_owned())
+        }
     }
 }
 
