@@ -18,6 +18,7 @@ use dm_rules::{
     event_filter::{self, EventFilter, FilterDecision},
     online_ddl::{OnlineDdl, TableKind},
     route::{self, Router},
+    table_ids::TableIds,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,8 @@ pub struct SubtaskConfig {
     /// Patterns of the form `database.table.column`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub binary_columns: Vec<String>,
+    #[serde(default, skip_serializing_if = "TableIds::is_empty")]
+    pub table_ids: TableIds,
     pub online_ddl: OnlineDdlPatterns,
     pub from: DbConfig,
     /// The source's `read-replica`; see [`Self::copy_from`].
@@ -140,6 +143,7 @@ impl SubtaskConfig {
             case,
             collation: task.collation,
             binary_columns: task.binary_columns.clone(),
+            table_ids: task.table_ids.clone(),
             online_ddl: task.online_ddl.clone(),
             read_replica: source.read_replica.as_ref().map(|it| Box::new(it.database(&from))),
             scans_replica: source.read_replica.as_ref().is_some_and(|it| it.validate),

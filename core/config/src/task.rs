@@ -17,7 +17,7 @@ mod no_effect;
 use std::collections::BTreeMap;
 
 use dm_model::{SourceId, TaskName};
-use dm_rules::{CaseSensitivity, OtherSources, block_allow, event_filter, route};
+use dm_rules::{CaseSensitivity, OtherSources, block_allow, event_filter, route, table_ids::TableIds};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -51,6 +51,8 @@ pub struct TaskConfig {
     /// Patterns of the form `database.table.column`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub binary_columns: Vec<String>,
+    #[serde(default, skip_serializing_if = "TableIds::is_empty")]
+    pub table_ids: TableIds,
     pub target: db::raw::Db,
     /// At least one; source ids differ.
     pub instances: Vec<Instance>,
@@ -208,6 +210,7 @@ impl TaskConfig {
             case_sensitive: raw.case_sensitive.unwrap_or(false),
             collation,
             binary_columns: check::binary_columns(raw.binary_columns.unwrap_or_default())?,
+            table_ids: check::table_ids(raw.table_ids.unwrap_or_default())?,
             target,
             instances,
             ignore_columns: raw.ignore_columns.unwrap_or_default(),

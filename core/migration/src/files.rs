@@ -59,12 +59,19 @@ pub fn with_read_replica_of(stored: &str, source: &Source) -> Option<String> {
     (old.as_ref() != Some(new)).then(|| with_section(stored, "read-replica", &json!(new)))
 }
 
+/// A `stored` task file with the `table-ids` of `migration`. `None` if they are the same, or if `migration` has none.
+pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> {
+    let (old, new) = (TaskConfig::parse(stored).ok()?.0.table_ids, &migration.table_ids);
+    (old != *new && !new.is_empty()).then(|| with_section(stored, "table-ids", &json!(new)))
+}
+
 /// `file` with another value of a top-level key, which is appended if it is missing.
 fn with_section(file: &str, key: &str, value: &Value) -> String {
     let mut lines = file.lines().map(|line| format!("{line}\n"));
     let before: String = lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
-    let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#'])).collect();
-    format!("{before}{key}:\n{}\n{after}", mapping(value, 1))
+    let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#', '-'])).collect();
+    let body = if value.is_array() { format!("  {value}\n") } else { mapping(value, 1) };
+    format!("{before}{key}:\n{body}\n{after}")
 }
 
 fn read_replica(replica: Option<&ReadReplica>) -> String {
@@ -104,6 +111,10 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
     if !migration.selection.merges.is_empty() {
         text += "# Shards may be altered one after the other; a shard waits only if its rows no longer fit.\n\
                  shard-mode: optimistic\n\n";
+    }
+    if !migration.table_ids.is_empty() {
+        text += "# How tables are created in TiDB. The first entry that matches applies.\n";
+        text += &format!("table-ids: {}\n\n", json!(migration.table_ids));
     }
     let throttle = migration.throttle.to_yaml();
     if !throttle.is_empty() {

@@ -12,6 +12,7 @@ use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList},
     route::{self, Router, ShardColumn},
+    table_ids::TableIds,
 };
 
 use crate::{
@@ -51,6 +52,8 @@ pub struct Migration {
     pub target: DatabaseUrl,
     pub copy_only: bool,
     pub throttle: Throttle,
+    /// It is not part of `arguments`, so that a later run can change it.
+    pub(crate) table_ids: TableIds,
     /// One line that identifies what is migrated to where. Logins and TLS are not part of it.
     pub(crate) arguments: String,
     pub(crate) selection: Selection,
@@ -104,6 +107,7 @@ impl Migration {
             target,
             copy_only: request.copy_only,
             throttle: Throttle::default(),
+            table_ids: TableIds::default(),
             arguments,
             selection,
         })
@@ -126,6 +130,18 @@ impl Migration {
             let Replica { host, port } = Replica::parse(address.unwrap_or(value)).map_err(|_| invalid())?;
             source.read_replica = Some(ReadReplica { host, port, validate: address.is_some() });
         }
+        Ok(())
+    }
+
+    /// Takes the values of `--table-ids`.
+    ///
+    /// # Errors
+    /// [`BAD_OPTION`].
+    pub fn set_table_ids(&mut self, values: &[String]) -> Result<(), Report> {
+        self.table_ids = TableIds::parse(values.to_vec()).map_err(|error| {
+            refusal(BAD_OPTION, format!("--table-ids {error}"))
+                .with_workaround("Write it as --table-ids orders=scattered.")
+        })?;
         Ok(())
     }
 

@@ -132,3 +132,17 @@ fn earlier_runs_are_adopted_or_discarded_only_on_request() {
         assert_eq!([Intent::Resume, Intent::TakeOver, Intent::StartOver].map(start), expected);
     }
 }
+
+#[test]
+fn table_ids_reach_the_task_file_and_a_later_run_changes_them() {
+    let mut migration = parse("u@a/shop u@b").unwrap();
+    let mut stored = migration.files(Passwords::Include).task;
+    for entry in ["orders=scattered", "*=cached"] {
+        migration.set_table_ids(&[entry.to_owned()]).unwrap();
+        stored = crate::files::with_table_ids_of(&stored, &migration).unwrap();
+        let fresh = migration.files(Passwords::Include).task;
+        assert_eq!(TaskConfig::parse(&stored).unwrap().0, TaskConfig::parse(&fresh).unwrap().0);
+        assert_eq!(crate::files::with_table_ids_of(&stored, &migration), None);
+    }
+    assert!(migration.set_table_ids(&["orders".to_owned()]).is_err());
+}

@@ -40,7 +40,8 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     };
     let translator =
         Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into())
-            .with_binary_columns(&subtask.binary_columns);
+            .with_binary_columns(&subtask.binary_columns)
+            .with_table_ids(&subtask.table_ids);
     let translate = |name: TableName, sql: &str| DryRun {
         translation: translator.translate_create(sql, &name.schema),
         name,

@@ -8,6 +8,7 @@ use dm_config::{SubtaskConfig, TaskConfig};
 use dm_ddl::table::{ForeignKey, Table, engine_without_transactions};
 use dm_model::TableName;
 use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
+use dm_rules::table_ids::Rule;
 
 use crate::{
     cascades,
@@ -46,6 +47,9 @@ pub fn of_task(
         let mut problems = Problems::default();
         for table in &source.tables {
             table_def(&mut problems, table, target, parents);
+            if let Some(text) = few_ids(subtask, table, target) {
+                problems.add(CheckState::Warn, FindingCode::FewIds, &table.name, text);
+            }
             if let Some(engine) = table.table_def.as_ref().ok().and_then(engine_without_transactions)
                 && subtask.mode.has_load()
                 && !subtask.mode.reads_dump()
@@ -69,6 +73,7 @@ pub fn of_task(
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
         findings.extend(unmatched_binary_columns(subtask, seen));
+        findings.extend(unmatched_id_rules(subtask, seen));
         findings.extend(triggers(target));
         // The check of the dump reports why it has found no table.
         if source.tables.is_empty() && !subtask.mode.reads_dump() {
@@ -96,6 +101,24 @@ fn unmatched_binary_columns(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Findi
             .with_code(FindingCode::UnmatchedBinaryColumn)
     };
     subtask.binary_columns.iter().filter(is_unmatched).map(warn).collect()
+}
+
+/// A warning for each entry of `table-ids` that matches no table of any source.
+fn unmatched_id_rules(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Finding> {
+    let tables = || seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables);
+    let warn = |rule: &Rule| {
+        Finding::warn(format!("`{}` in `table-ids` matches no replicated table", rule.text()))
+            .with_code(FindingCode::UnmatchedIdRule)
+    };
+    subtask.table_ids.0.iter().filter(|rule| !tables().any(|table| rule.matches(&table.name))).map(warn).collect()
+}
+
+/// The warning for a table whose IDs TiDB would soon use up.
+fn few_ids(subtask: &SubtaskConfig, source: &SourceTable, target: &GatheredTarget) -> Option<String> {
+    let at = source.target.as_ref().ok().filter(|_| target.facts.is_tidb)?;
+    let existing = target.tables.get(at).and_then(|table| table.as_ref().ok()).map(|table| (at, table));
+    let mode = subtask.table_ids.chosen(&source.name).unwrap_or_default();
+    translation::few_ids(&source.name, &source.create_sql, mode, existing)
 }
 
 fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {

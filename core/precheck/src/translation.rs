@@ -3,9 +3,14 @@
 //! The precheck has rewritten each CREATE statement for the target (`translation`), and run those of tables in a
 //! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
 
-use dm_ddl::table::{DataType, Table};
-use dm_model::error::{Chain, Coded as _};
+use dm_ddl::table::{AutoIncrement, Column, DataType, Table, print};
+use dm_model::{
+    TableName,
+    error::{Chain, Coded as _},
+    human::count,
+};
 use dm_mysql::scratch_schema::CreateAnswer;
+use dm_rules::table_ids::IdMode;
 
 use crate::{
     dry_run::Trials,
@@ -72,6 +77,41 @@ pub(super) fn changed_values(table: &Table, existing: Option<&Table>) -> Vec<Str
     changed.collect()
 }
 
+/// The warning and its fix, if the IDs that TiDB skips at its restarts would soon overflow the AUTO_INCREMENT column of
+/// the source table `name`. `existing`: the target's table, if it is there. Its type and its cache count then.
+pub(super) fn few_ids(
+    name: &TableName,
+    create_sql: &str,
+    mode: IdMode,
+    existing: Option<(&TableName, &Table)>,
+) -> Option<String> {
+    let own = AutoIncrement::parse(create_sql)?;
+    let (side, name, mode, counter) = match existing {
+        None => ("source", name, mode, own),
+        Some((at, table)) => {
+            let column = table.column(&own.column.name).filter(|(_, column)| column.auto_increment)?.1.clone();
+            let is_uncached = table.tail.split(' ').any(|word| word == "AUTO_ID_CACHE=1");
+            let mode = if is_uncached { IdMode::MySql } else { IdMode::Cached };
+            ("target", at, mode, AutoIncrement { column, next: own.next })
+        }
+    };
+    let data_type = match counter.column.data_type {
+        DataType::TinyInt | DataType::SmallInt | DataType::MediumInt => DataType::Int,
+        DataType::Int => DataType::BigInt,
+        _ => return None,
+    };
+    counter.is_nearly_exhausted(mode.n_skipped_ids()).then(|| {
+        format!(
+            "TiDB skips up to {} IDs at each restart, and column `{}` has {} left. If the application inserts into \
+             this table, widen the column in the {side}, and the foreign keys that refer to it: ALTER TABLE {name} MODIFY {}",
+            count(mode.n_skipped_ids()),
+            counter.column.name,
+            count(counter.max_id().saturating_add(1).saturating_sub(counter.next)),
+            print::column(&Column { data_type, ..counter.column.clone() }),
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,5 +125,17 @@ mod tests {
         assert!(changed_values(&json, None)[0].contains("DECIMAL"));
         assert!(changed_values(&text, Some(&json))[0].contains("rewrites the text"));
         assert!(changed_values(&json, Some(&text)).is_empty() && changed_values(&text, None).is_empty());
+    }
+
+    #[test]
+    fn a_narrow_id_is_named_until_it_is_widened() {
+        let create = |of: &str| format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT KEY\n) AUTO_INCREMENT=4");
+        let name = TableName::new("s", "t");
+        let warning = few_ids(&name, &create("TINYINT"), IdMode::MySql, None).unwrap();
+        assert!(warning.contains("has 124 left"), "{warning}");
+        assert!(warning.to_lowercase().contains("alter table `s`.`t` modify `id` int"), "{warning}");
+        assert_eq!(few_ids(&name, &create("INT"), IdMode::Cached, None), None);
+        let wide = dm_ddl::table::parse_create(&create("INT"), dm_ddl::SqlMode::default()).unwrap().2;
+        assert_eq!(few_ids(&name, &create("TINYINT"), IdMode::MySql, Some((&name, &wide))), None);
     }
 }

@@ -15,6 +15,7 @@ pub mod reachability;
 pub mod route;
 pub mod row_omission;
 pub mod shard_marks;
+pub mod table_ids;
 
 mod error;
 mod null;

@@ -48,6 +48,9 @@ pub(crate) struct MigrateArgs {
     /// For shards that use the same IDs: add a column with the shard's name to the merged tables and their unique keys
     #[arg(long, value_name = "NAME")]
     pub(crate) shard_column: Option<String>,
+    /// How TiDB creates tables: `PATTERN=mysql` (the default), `=cached` or `=scattered`; the first match applies
+    #[arg(long, value_name = "RULES", value_delimiter = ',')]
+    pub(crate) table_ids: Vec<String>,
     /// Copy the rows from this replica of the source; with `,validate`, validation scans it too; once for each source
     #[arg(long, value_name = "HOST:PORT[,validate]")]
     pub(crate) read_replica: Vec<String>,

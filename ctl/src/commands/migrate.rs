@@ -49,6 +49,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let MigrateArgs { urls, name, tables, exclude, merge, shard_column, copy_only, .. } = args;
     let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, shard_column, copy_only })?;
     migration.set_read_replicas(&args.read_replica)?;
+    migration.set_table_ids(&args.table_ids)?;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
     if let Some(directory) = &args.print_config {
         return print_config::run(&migration, directory.as_deref());
@@ -205,7 +206,8 @@ impl MigrationRun {
             if self.local.is_some() {
                 file = submit::update_logins(&self.globals, &self.migration, &stored).await?;
             }
-            submit::update_limits(&self.globals, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
+            let file = file.as_deref().or(task).unwrap_or_default();
+            submit::update_settings(&self.globals, file, &self.migration, &self.limits).await?;
         }
         Ok(start)
     }

@@ -4,6 +4,7 @@
 //! shard is *marked* if extracted columns identify its rows. A *repair* is a copy that DM starts itself after a check
 //! found differing AUTO_INCREMENT values.
 
+mod attributes;
 mod automatic;
 mod empty;
 mod error;
@@ -29,7 +30,9 @@ use dm_rules::{
 };
 use dm_translate::Feature;
 
-pub use self::{automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
+pub use self::{
+    attributes::TidbAttributes, automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog,
+};
 use crate::{
     config::Config,
     name_case::Spelling,

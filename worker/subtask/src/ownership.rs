@@ -103,7 +103,8 @@ impl Ownership {
         let address = format!("{}:{}", config.target.host, config.target.port);
         let (supported, mut takeover) = context.start_turn.begin(&address, steps).await?;
         let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
-        let translator = Arc::new(translator.with_binary_columns(&config.binary_columns));
+        let translator =
+            Arc::new(translator.with_binary_columns(&config.binary_columns).with_table_ids(&config.table_ids));
         let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         info!(

@@ -10,6 +10,7 @@ use dm_rules::{
     event_filter::EventFilter,
     online_ddl::OnlineDdl,
     route::{Router, ShardColumn},
+    table_ids::{InvalidRule, SYNTAX, TableIds},
 };
 
 use super::{
@@ -170,6 +171,10 @@ pub(super) fn binary_columns(patterns: Vec<String>) -> Result<Vec<String>, Error
         }
         None => Ok(patterns),
     }
+}
+
+pub(super) fn table_ids(entries: Vec<String>) -> Result<TableIds, Error> {
+    TableIds::parse(entries).map_err(|InvalidRule(text)| Error::Value { key: "table-ids", text, expected: SYNTAX })
 }
 
 /// Refuses rules that cannot be compiled, and settings under which an ignored column could be migrated unnoticed.

@@ -52,6 +52,9 @@ pub struct Task {
     /// Source columns that get a binary collation in the target, as `database.table.column`. Each part may end with `*`.
     /// Default: none.
     pub binary_columns: Option<Vec<String>>,
+    /// How tables are created in TiDB, as `[database.]table=MODE` with the mode `mysql`, `cached` or `scattered`. A name
+    /// may end with `*`. The first entry that matches a source table applies, and `mysql` if none does. Default: none.
+    pub table_ids: Option<Vec<String>>,
     /// The connection to the target. Only `task-mode: dump` can omit it. Required.
     pub target_database: Option<Db>,
     /// The sources of the task, each with the rules that apply to it. Required.

@@ -154,6 +154,7 @@ fn every_bad_top_level_value_has_its_code() {
         ("trash-table-rules: ['(']", 20048),
         ("collation_compatible: tight", 20052),
         ("binary-columns: [users.login]", 60013),
+        ("table-ids: [shop.orders=random]", 60013),
         ("column-mappings: {m: {a: b}}", 20064),
         ("strict-optimistic-shard-mode: true", 20066),
         ("strict-optimistic-shard-mode: true\nshard-mode: pessimistic", 20066),

@@ -20,12 +20,14 @@ pub enum FindingCode {
     Cascades,
     NoTables,
     UnmatchedBinaryColumn,
+    UnmatchedIdRule,
 
     // Their translation for the target.
     NotCreatable,
     NotTried,
     ChangedDefinition,
     ChangedValues,
+    FewIds,
     PrimaryKeyRequired,
 
     // Tables that exist in the target.

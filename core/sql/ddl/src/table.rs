@@ -5,6 +5,7 @@ use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
 mod altered;
+mod auto_increment;
 mod build;
 mod charset;
 mod checks;
@@ -21,6 +22,7 @@ mod schema_defaults;
 mod tests;
 
 pub(crate) use altered::Setting;
+pub use auto_increment::AutoIncrement;
 pub use charset::{is_no_pad, max_bytes_per_char, of_collation, standard_name};
 pub use checks::{Checks, check_names};
 pub use difference::AmbiguousColumns;

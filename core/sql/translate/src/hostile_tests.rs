@@ -39,8 +39,13 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
         for target in [Product::MariaDb, Product::TiDb] {
             let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(target) };
             let subject = Subject { before: Some(&before), ..Subject::default() };
-            let answer = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
-                .translate(&piece, subject);
+            let answer = Translator {
+                servers,
+                policy: CollationPolicy::Loose,
+                binary_columns: Default::default(),
+                table_ids: Default::default(),
+            }
+            .translate(&piece, subject);
             let is_too_long = answer.is_err_and(|it| it.to_string().contains("more than 4096 clauses"));
             assert_eq!(is_too_long, piece.clauses().len() == n, "{sql:.60}");
         }
@@ -55,10 +60,15 @@ fn a_printed_definition_keeps_its_values_without_backslash_escapes() {
     let piece = dm_ddl::pieces("ALTER TABLE t RENAME COLUMN a TO b", &context, "d").unwrap().remove(0);
     let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
     let subject = Subject { before: Some(&before), ..Subject::default() };
-    let steps = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
-        .translate(&piece, subject)
-        .unwrap()
-        .steps;
+    let steps = Translator {
+        servers,
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+        table_ids: Default::default(),
+    }
+    .translate(&piece, subject)
+    .unwrap()
+    .steps;
     let sql = steps.last().unwrap().piece.text();
     assert!(sql.ends_with(r"DEFAULT 'x\y''\_' COMMENT '\'"), "{sql}");
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod check_names;
 pub(crate) mod renamed_tables;
+mod table_ids;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use dm_ddl::statement::Body;
 use dm_ddl::table::{Column, DataType, Table, parse_create};
 use dm_ddl::{Capabilities, CollationPolicy, ParseContext, Piece, SqlMode, alter_for_index, pieces};
 use dm_model::{Product, TableName};
+use dm_rules::table_ids::TableIds;
 
 use crate::advice::{copy_again, copy_or_accept};
 use crate::alter::AlterPlanner;
@@ -70,17 +72,29 @@ pub struct Translator {
     pub servers: Servers,
     pub policy: CollationPolicy,
     pub binary_columns: BinaryColumns,
+    pub table_ids: TableIds,
 }
 
 impl Translator {
     pub fn new(source: Capabilities, target: Capabilities, policy: CollationPolicy) -> Self {
-        Self { servers: Servers { source, target }, policy, binary_columns: BinaryColumns::default() }
+        Self {
+            servers: Servers { source, target },
+            policy,
+            binary_columns: BinaryColumns::default(),
+            table_ids: TableIds::default(),
+        }
     }
 
     /// Applies the task's `binary-columns`.
     #[must_use]
     pub fn with_binary_columns(self, patterns: &[String]) -> Self {
         Self { binary_columns: BinaryColumns(patterns.to_vec()), ..self }
+    }
+
+    /// Applies the task's `table-ids`.
+    #[must_use]
+    pub fn with_table_ids(self, table_ids: &TableIds) -> Self {
+        Self { table_ids: table_ids.clone(), ..self }
     }
 
     /// Translates a piece of the source's binlog.
@@ -231,8 +245,10 @@ impl Translator {
         };
         // `named` spells out the names and indexes that the source generated for foreign keys.
         let steps = match keys.with_foreign_keys(ddl, &mut warnings, &plain, target)? {
+            named if self.servers.is_to_tidb() => {
+                vec![Step::of(table_ids::with_attributes(named.unwrap_or(plain), &self.table_ids)?)]
+            }
             None => vec![Step::of(plain)],
-            Some(named) if self.servers.is_to_tidb() => vec![Step::of(named)],
             // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
             Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
         };

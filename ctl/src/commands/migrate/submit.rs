@@ -7,7 +7,7 @@ use dm_config::task::throttle;
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::{
     Migration, Passwords,
-    files::{arguments_of, with_login_of, with_read_replica_of},
+    files::{arguments_of, with_login_of, with_read_replica_of, with_table_ids_of},
     start::Start,
 };
 use dm_proto::{
@@ -165,9 +165,15 @@ pub(super) async fn update_logins(
     Ok(Some(task))
 }
 
-/// Applies the given flags to the `stored` task file. Limits without a flag keep their values.
-pub(super) async fn update_limits(globals: &Globals, stored: &str, limits: &MigrateLimits) -> Result<()> {
+/// Applies the limits and `--table-ids` to the `stored` task file. Settings without a flag keep their values.
+pub(super) async fn update_settings(
+    globals: &Globals,
+    stored: &str,
+    migration: &Migration,
+    limits: &MigrateLimits,
+) -> Result<()> {
     let (task, _) = throttle::edit_file(stored, |throttle| limits.apply(throttle))?;
+    let task = with_table_ids_of(&task, migration).unwrap_or(task);
     if task == stored { Ok(()) } else { update_task(globals, task).await }
 }
 

@@ -92,6 +92,7 @@ fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
             servers: recorded_servers(source)?,
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
+            table_ids: Default::default(),
         };
         let entries = recorded.split("\n\n").filter_map(|entry| entry.split_once("\n  verdict: "));
         let verdicts = entries.filter_map(|(line, rest)| Some((line, rest.lines().next()?.to_owned()))).collect();

@@ -31,6 +31,7 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
         servers: recorded_servers(Version::MYSQL_9_7)?,
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
+        table_ids: Default::default(),
     };
     let (recorded, mut wrong) = (fs::read_to_string(RECORDING)?, Vec::new());
     for (table, [known, unknown, clauses]) in entries(&recorded) {

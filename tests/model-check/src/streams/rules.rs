@@ -201,6 +201,7 @@ fn config() -> Config {
             servers,
             policy: CollationPolicy::Loose,
             binary_columns: Default::default(),
+            table_ids: Default::default(),
         }),
         has_condition: false,
         allows_auto_copy: false,

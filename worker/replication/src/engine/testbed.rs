@@ -319,6 +319,7 @@ fn translator(shape: Shape) -> dm_translate::Translator {
         servers: Servers { source, target },
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
+        table_ids: Default::default(),
     }
 }
 

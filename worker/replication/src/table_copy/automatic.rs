@@ -10,7 +10,7 @@ use dm_model::TableName;
 use dm_row::literal::Dialect;
 use dm_translate::{Collations, shard_column::ShardKeys};
 
-use super::{DueTable, Error, TableSurvey, TargetKind};
+use super::{DueTable, Error, TableSurvey, TargetKind, attributes::TidbAttributes};
 use crate::{
     config::Config,
     table_stream::{AutoCopy, TargetRows},
@@ -18,9 +18,6 @@ use crate::{
 
 /// The prefix of the temporary columns and indexes in the steps of a translated ALTER.
 const TEMPORARY: &str = "_dm_";
-/// How SHOW CREATE TABLE begins the TiDB attributes that only a user sets (TiDB's manual, "Comment Syntax").
-const TIDB_ATTRIBUTES: [&str; 5] =
-    ["/*T![auto_rand]", "/*T![auto_id_cache]", "/*T![placement]", "/*T![ttl]", "/*T! SHARD_ROW_ID_BITS"];
 
 /// What the target says about others who use a table.
 #[derive(Debug, Clone, Default)]
@@ -57,6 +54,7 @@ impl AutoCopy {
         found: TableSurvey<'_>,
         used: &TargetUse,
     ) -> Result<(), Error> {
+        let attributes = TidbAttributes::of(&used.create_sql, config.translator.table_ids.chosen(&due.row.table));
         let obstacle = if let Some(why) = Self::obstacle_in_task(config, &due.row.table) {
             Some(why.to_owned())
         } else if used.is_cut_over {
@@ -70,7 +68,7 @@ impl AutoCopy {
             Some(format!("task {task} may write to it too"))
         } else if used.has_own_rows && !found.is_target_empty {
             Some("it may have rows that the source lacks".to_owned())
-        } else if TIDB_ATTRIBUTES.iter().any(|it| used.create_sql.contains(it)) {
+        } else if attributes == TidbAttributes::SetByUser {
             Some("it has attributes that only TiDB knows".to_owned())
         } else {
             found.target.and_then(|there| self.own_part(config, due, found.source, there))

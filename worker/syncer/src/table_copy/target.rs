@@ -10,9 +10,9 @@ use dm_model::{
     TableName,
     error::{Chain, Retry},
 };
-use dm_mysql::error_number;
+use dm_mysql::{error_number, schema};
 use dm_replication::{
-    table_copy::{Error, Fit, Method, TargetKind, mark_condition},
+    table_copy::{Error, Fit, Method, TargetKind, TidbAttributes, mark_condition},
     table_stream::TargetRows,
 };
 use dm_row::{literal::Dialect, mapping::Mapping};
@@ -62,13 +62,40 @@ impl CopyJob {
             self.check_mapping(plan, &now, &there)?;
         }
         self.write(&[self.put(&row)]).await?;
-        self.delete_rows(plan).await?;
+        if Box::pin(self.needs_other_ids(plan, &now, &there)).await? {
+            self.drop_target(plan).await?;
+        } else {
+            self.delete_rows(plan).await?;
+            if plan.kind == TargetKind::Own {
+                Box::pin(self.fit(plan, &now, &there)).await?;
+            }
+        }
         if plan.kind == TargetKind::Own {
-            Box::pin(self.fit(plan, &now, &there)).await?;
             view.ensure_target(&self.ownership, table, &target.table).await?;
         }
         // A later attempt alters the target starting from this table definition.
         self.write(&self.put_table_def(plan, point)).await.map(drop)
+    }
+
+    /// Whether the target table is created again for the task's `table-ids`. One that has anything of its own is kept.
+    async fn needs_other_ids(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<bool, EarlyEnd> {
+        let (table, target) = (&plan.due.row.table, &plan.due.target);
+        let chosen = self.config.translator.table_ids.chosen(table);
+        if chosen.is_none() || self.config.dialect != Dialect::TiDb || plan.method != Method::Refill {
+            return Ok(false);
+        }
+        let mut conn = self.connect().await?;
+        let create_sql = schema::create_table(&mut conn, &target.table).await?.unwrap_or_default();
+        let attributes = TidbAttributes::of(&create_sql, chosen);
+        let is_plain = plan.kind == TargetKind::Own
+            && target.extracted.is_empty()
+            && Fit::new(&self.config, &plan.due, now).is_plain(there)
+            && there.partitioning().is_empty() == now.partitioning().is_empty();
+        let is_recreated = attributes == TidbAttributes::Outdated && is_plain;
+        if attributes != TidbAttributes::Kept && !is_recreated {
+            warn!(%table, "`table-ids` is not applied: the target table is shared, or has parts that the source lacks");
+        }
+        Ok(is_recreated)
     }
 
     fn check_mapping(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {

@@ -31,7 +31,9 @@ impl Piece {
                 alter.clauses.iter().map(|clause| of_change(&clause.change)).max().unwrap_or(ZoneUse::Nothing)
             }
             // `tail` is the unparsed text after the columns. It includes partition bounds, which may be timestamps.
-            Body::CreateTable(create) if !create.tail.is_empty() => ZoneUse::AnyTimestamp,
+            Body::CreateTable(create) if create.tail.to_ascii_uppercase().contains("PARTITION") => {
+                ZoneUse::AnyTimestamp
+            }
             Body::CreateTable(create) => {
                 let has_timestamp_value = create.elements.iter().any(|element| match element {
                     Element::Column(def) => of_new_column(def) == ZoneUse::AnyTimestamp,
@@ -128,6 +130,7 @@ mod tests {
             "ALTER TABLE t ADD INDEX (a)",
             "ALTER TABLE t DROP PARTITION p",
             "TRUNCATE t",
+            "CREATE TABLE t (a INT) /*T![auto_id_cache] AUTO_ID_CACHE=1 */",
             "CREATE TABLE t (a TIMESTAMP DEFAULT NOW(), b DATETIME DEFAULT '2020-01-01')",
         ] {
             assert_eq!(of(sql), ZoneUse::Nothing, "{sql}");
@@ -147,6 +150,7 @@ mod tests {
             "ALTER TABLE t ADD INDEX ((CAST(a AS DATE)))",
             "ALTER TABLE t ADD PARTITION (PARTITION p VALUES LESS THAN (UNIX_TIMESTAMP('2020-01-01')))",
             "CREATE TABLE t (a TIMESTAMP DEFAULT '2020-01-01')",
+            "CREATE TABLE t (a TIMESTAMP) partition by hash (UNIX_TIMESTAMP(a))",
         ] {
             assert_eq!(of(sql), ZoneUse::AnyTimestamp, "{sql}");
         }

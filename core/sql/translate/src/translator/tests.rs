@@ -14,6 +14,7 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal
         servers: Servers { source, target },
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
+        table_ids: Default::default(),
     };
     let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default()).ok().map(|parsed| parsed.2);
     let subject = Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
@@ -94,7 +95,12 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 fn only_alters_that_compute_values_cause_a_comparison() {
     use ComputedValues::{Checked, Numbers, Unchecked};
     let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
-    let translator = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() };
+    let translator = Translator {
+        servers,
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+        table_ids: Default::default(),
+    };
     let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, e ENUM('a','b'), s CHAR(3))";
     let before = parse_create(create, SqlMode::default()).unwrap().2;
     let context = ParseContext { sql_mode: SqlMode::STRICT, ..ParseContext::default() };
@@ -314,9 +320,14 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
         let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
         let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
         let renamed = [RenamedTable { in_source, in_target, table_def }];
-        let steps = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
-            .after_renames(&piece, &renamed)
-            .unwrap();
+        let steps = Translator {
+            servers,
+            policy: CollationPolicy::Loose,
+            binary_columns: Default::default(),
+            table_ids: Default::default(),
+        }
+        .after_renames(&piece, &renamed)
+        .unwrap();
         assert_eq!(steps.first().map_or(0, |query| query.n_fallbacks as usize), wanted.len());
         assert_eq!(texts(steps.get(1..).unwrap_or_default()), wanted);
     }
@@ -332,10 +343,15 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let names = ["t", &long].map(|it| TableName::new("d", it));
     let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
     assert!(
-        Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
-            .after_renames(&piece, &renamed)
-            .unwrap()
-            .is_empty()
+        Translator {
+            servers,
+            policy: CollationPolicy::Loose,
+            binary_columns: Default::default(),
+            table_ids: Default::default()
+        }
+        .after_renames(&piece, &renamed)
+        .unwrap()
+        .is_empty()
     );
 }
 

@@ -353,9 +353,14 @@ fn changed(table: &Table, changes: &str) -> Table {
 }
 
 fn translated(table: &Table, to: Product) -> Table {
-    Translator { servers: servers(to), policy: CollationPolicy::Loose, binary_columns: Default::default() }
-        .table_def(&dm_model::TableName::new("s", "t"), table)
-        .unwrap()
+    Translator {
+        servers: servers(to),
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+        table_ids: Default::default(),
+    }
+    .table_def(&dm_model::TableName::new("s", "t"), table)
+    .unwrap()
 }
 
 /// Each type that has a substitute, and some that look like these.
