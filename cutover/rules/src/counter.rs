@@ -1,9 +1,11 @@
 //! AUTO_INCREMENT and AUTO_RANDOM counters: what a table's counter is, and how it is raised in the target.
 //!
 //! Replication writes every id itself. So the target does not know ids of rows that were deleted before the copy, and
-//! each tidb-server may have cached a range of ids that are in use by now.
+//! each tidb-server may have cached a range of ids that are in use by now, unless the table has `AUTO_ID_CACHE=1`.
 
+use dm_ddl::table::AutoIncrement;
 use dm_model::TableName;
+use dm_rules::table_ids::{IdMode, UNCACHED};
 
 /// The time until the outage may be this many times as long as that in which a counter's growth was measured.
 const MARGIN_FACTOR: u64 = 10;
@@ -24,12 +26,8 @@ impl Counter {
         if create_sql.contains("/*T![auto_rand] AUTO_RANDOM") {
             return Some(Self::Random);
         }
-        let (_, _, table) = dm_ddl::table::parse_create(create_sql, dm_ddl::SqlMode::default()).ok()?;
-        let column = table.columns.into_iter().find(|column| column.auto_increment)?.name;
-        let options = create_sql.lines().find(|line| line.starts_with(')')).unwrap_or_default();
-        let mut options = options.split(' ').take_while(|word| !word.starts_with("COMMENT="));
-        let next = options.find_map(|word| word.strip_prefix("AUTO_INCREMENT=")?.parse().ok());
-        Some(Self::Increment { column, next: next.unwrap_or(1) })
+        AutoIncrement::parse(create_sql)
+            .map(|AutoIncrement { column, next }| Self::Increment { column: column.name, next })
     }
 
     /// The next id, if this is the counter of that column.
@@ -50,14 +48,55 @@ impl Counter {
     }
 }
 
-/// Whether TiDB's counter of this table may be set below the end of its cached IDs. Without a clustered index, the same
-/// counter numbers the hidden `_tidb_rowid`, which must not repeat.
-pub fn can_be_forced(create_sql: &str) -> bool {
+/// Who has numbered the rows of a target table until now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NumberedBy {
+    Source,
+    /// No source table has a counter on the column, so the target's own counter may have given out the IDs.
+    Target,
+}
+
+/// Whether a table of TiDB needs [`force`] instead of [`Counter::raise`], given its SHOW CREATE TABLE.
+///
+/// Only `raise` is certain to stay above IDs that TiDB has given out itself. So the counter is lowered only over the
+/// cache that replicated rows have opened, or where the IDs that TiDB has skipped would soon overflow the column.
+pub fn needs_force(create_sql: &str, numbered_by: NumberedBy) -> bool {
+    let may_overflow_by_skips = |mode: IdMode| {
+        let n_skipped = mode.n_skipped_ids();
+        AutoIncrement::parse(create_sql)
+            .is_some_and(|counter| counter.next > n_skipped && counter.is_nearly_exhausted(n_skipped))
+    };
+    if create_sql.contains(UNCACHED) {
+        return may_overflow_by_skips(IdMode::MySql);
+    }
+    // Without a clustered index, a cached counter also numbers the hidden `_tidb_rowid`, which must not repeat.
     create_sql.contains("/*T![clustered_index] CLUSTERED */")
+        && (numbered_by == NumberedBy::Source || may_overflow_by_skips(IdMode::Cached))
+}
+
+/// What the ID cache of a table in TiDB means for the application.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cache {
+    /// IDs jump, and with several tidb-servers they are not in the order of the inserts.
+    Skips,
+    /// The cached IDs already exceed the column, and the counter cannot be lowered. So the first INSERT fails.
+    Overflows,
+}
+
+impl Cache {
+    /// Reads TiDB's SHOW CREATE TABLE. `None` if the table has no AUTO_INCREMENT column, or no cache.
+    pub fn of(create_sql: &str) -> Option<Self> {
+        if create_sql.contains(UNCACHED) {
+            return None;
+        }
+        let counter = AutoIncrement::parse(create_sql)?;
+        let overflows = counter.next > counter.max_id() && !needs_force(create_sql, NumberedBy::Source);
+        Some(if overflows { Self::Overflows } else { Self::Skips })
+    }
 }
 
 /// The statement after which TiDB gives out `next`, which must be above every ID in the table. [`Counter::raise`] would
-/// continue after the 30,000 IDs that replication has made a tidb-server cache, which overflows a small integer type.
+/// continue after the IDs that TiDB has cached, or has skipped at a restart, which overflows a small integer type.
 pub fn force(table: &TableName, next: u64) -> String {
     format!("ALTER TABLE {table} FORCE AUTO_INCREMENT = {next}")
 }
@@ -84,6 +123,31 @@ mod tests {
         let raise = |options, next| counter(options).raise(&TableName::new("s", "t"), next);
         assert_eq!(raise("COMMENT='x AUTO_INCREMENT=99 y'", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 70");
         assert_eq!(raise("AUTO_INCREMENT=80", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 80");
+    }
+
+    #[test]
+    fn tidb_is_forced_only_where_that_is_needed_and_safe() {
+        use super::{
+            Cache::{Overflows, Skips},
+            NumberedBy::{Source, Target},
+        };
+        for (of, key, option, numbered_by, expected) in [
+            ("int", "CLUSTERED", UNCACHED, Source, (false, None)),
+            ("tinyint", "NONCLUSTERED", UNCACHED, Source, (true, None)),
+            ("int", "CLUSTERED", "", Source, (true, Some(Skips))),
+            ("int", "CLUSTERED", "", Target, (false, Some(Skips))),
+            ("tinyint", "CLUSTERED", "", Target, (true, Some(Skips))),
+            ("int", "NONCLUSTERED", "", Source, (false, Some(Skips))),
+            ("tinyint", "NONCLUSTERED", "", Source, (false, Some(Overflows))),
+        ] {
+            let sql = format!(
+                "CREATE TABLE t (\n  id {of} AUTO_INCREMENT,\n  PRIMARY KEY (id) /*T![clustered_index] {key} */\n) \
+                 ENGINE=InnoDB AUTO_INCREMENT=30002 {option}"
+            );
+            assert_eq!((needs_force(&sql, numbered_by), Cache::of(&sql)), expected, "{sql}");
+            // TiDB has skipped nothing yet.
+            assert!(!needs_force(&sql.replace("30002", "4"), Target), "{sql}");
+        }
     }
 
     #[test]

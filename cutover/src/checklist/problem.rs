@@ -18,6 +18,14 @@ pub(crate) enum ChecklistProblem {
     OtherCollation { from: String, to: String, columns: String },
     #[error("in the target, the keys of {tables} are unique only together with `{column}`")]
     ShardColumn { column: String, tables: String },
+    #[error(
+        "each tidb-server caches a range of IDs for {tables}, so they jump and are not in the order of the inserts"
+    )]
+    CachedIds { tables: String },
+    #[error(
+        "the IDs that TiDB has cached exceed the AUTO_INCREMENT column of {tables}, so the first INSERT would fail"
+    )]
+    CachedIdsOverflow { tables: String },
     #[error("cannot compare the definitions of {tables}")]
     UnparsedTables { tables: String },
     #[error("the cutover cannot create {objects}")]
@@ -113,6 +121,14 @@ impl Coded for ChecklistProblem {
             Self::ShardColumn { .. } => (
                 61568,
                 "The application must set this column, and use it in joins and conditions: `WHERE id = 1` alone finds a row of each shard.",
+            ),
+            Self::CachedIds { .. } => (
+                62380,
+                "Add `TABLE=mysql` to the task's `table-ids`, and run `table copy` for the table. If the application does not depend on the order of IDs, add `TABLE=cached` instead.",
+            ),
+            Self::CachedIdsOverflow { .. } => (
+                62381,
+                "Add `TABLE=mysql` to the task's `table-ids`, and run `table copy` for the table. Or widen the column in the target.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (

@@ -3,19 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::db::DbConfig;
-use dm_cutover_machine::checklist::{Item, Severity, Topic};
+use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_cutover_rules::{
     Dialects,
+    counter::Cache,
     schema::{self, SchemaDifference, Shard, ShownTable},
     script::Section,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
 use dm_model::{
-    TableName,
+    Product, TableName,
     human::{plural, short_list, short_list_of_clauses},
     name::quote_identifier,
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
+use dm_rules::table_ids::IdMode;
 use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
 
 use crate::{
@@ -122,12 +124,40 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
         ChecklistProblem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
     }));
+    if comparison.target.product == Product::TiDb {
+        findings.extend(cached_ids(migration, inventory));
+    }
     let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
     let mut item = Item::new(Topic::Schema, summary, findings);
     if n_compared > 0 {
         item = item.with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
     }
     Ok(Schema { item, repairs, collations: comparison.collations })
+}
+
+/// The findings for tables of TiDB that have an ID cache. One that the task has asked for counts only if it overflows.
+fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
+    let is_chosen = |shard: &InventoryTable| {
+        let source = migration.sources.get(shard.source_idx);
+        source.is_some_and(|source| source.config.table_ids.chosen(&shard.name) == Some(IdMode::Cached))
+    };
+    let (mut skipping, mut overflowing) = (Vec::new(), Vec::new());
+    for table in inventory.tables.values().filter(|table| !migration.skips(&table.name)) {
+        match table.create_sql.as_deref().and_then(Cache::of) {
+            Some(Cache::Overflows) => overflowing.push(&table.name),
+            Some(Cache::Skips) if !table.shards.iter().any(is_chosen) => skipping.push(&table.name),
+            Some(Cache::Skips) | None => {}
+        }
+    }
+    let mut findings = Vec::new();
+    if !overflowing.is_empty() {
+        let problem = ChecklistProblem::CachedIdsOverflow { tables: short_list(&overflowing) };
+        findings.push(problem.blocks([]).about(&overflowing));
+    }
+    if !skipping.is_empty() {
+        findings.push(ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning));
+    }
+    findings
 }
 
 /// The target tables that have a route's `shard-column`, by its name.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_cutover_rules::counter::{Counter, can_be_forced, force, with_margin};
+use dm_cutover_rules::counter::{Counter, NumberedBy, force, needs_force, with_margin};
 use dm_model::{Flavor, TableName, name::quote_identifier};
 use dm_mysql::{inspector::Inspector, text::literal};
 use futures::future::try_join_all;
@@ -55,7 +55,8 @@ impl Counters {
                     first = first.max(next);
                 }
             }
-            let is_forced = table.create_sql.as_deref().is_some_and(can_be_forced);
+            let numbered_by = if shards.is_empty() { NumberedBy::Target } else { NumberedBy::Source };
+            let is_forced = table.create_sql.as_deref().is_some_and(|sql| needs_force(sql, numbered_by));
             tables.push(Table { name: table.name.clone(), counter, is_forced, shards, first, wanted: first, floor: 0 });
         }
         let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;

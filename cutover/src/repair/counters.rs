@@ -2,13 +2,16 @@
 //!
 //! The repaired rows raise a counter, but IDs that the target has spent on rolled-back or deleted rows do not. TiDB's
 //! SHOW CREATE TABLE has the end of the ranges that its servers have cached, which may exceed the column's type. Its
-//! `information_schema` has the next ID of the tidb-server that answers, so that one is used. Repeating it does no harm.
+//! `information_schema` has the next ID of the tidb-server that answers, so that one is used, unless the table has no
+//! cache. Repeating it does no harm.
 
 use dm_cutover_rules::counter::Counter;
+use dm_ddl::table::AutoIncrement;
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
+use dm_rules::table_ids::UNCACHED;
 
-use crate::{Blockers, Inventory, Migration, Result, proof::counters};
+use crate::{Blockers, Inventory, Migration, Result, TargetTable, proof::counters};
 
 /// Tells the readers of the former source's binlog that the statement is DM's.
 const MARK: &str = "/* dm:rollback */";
@@ -23,7 +26,7 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
         if let (Some(counter), Some(Counter::Increment { column, .. })) = (Counter::parse(&shard.create_sql), in_target)
             && counter.next_of(&column).is_some()
         {
-            counted.push((&shard.name, &table.name, counter));
+            counted.push((shard, table, counter));
             source_names.push(&shard.name);
             target_names.push(&table.name);
         }
@@ -33,8 +36,10 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
     counters::bypass_cache(session).await?;
     let used = counters::read(&mut target, target_names).await?;
     let own = counters::read(session, source_names).await?;
-    for (name, in_target, counter) in counted {
-        if let Some(next) = used.get(in_target).copied().filter(|next| Some(next) > own.get(name)) {
+    for (shard, table, counter) in counted {
+        let name = &shard.name;
+        let next = used.get(&table.name).copied().max(next_uncached(&mut target, table, &shard.create_sql).await?);
+        if let Some(next) = next.filter(|next| Some(next) > own.get(name)) {
             let wait = format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}");
             migration.say_held_up(wait, Blockers::Sources);
             session.execute(&format!("{MARK} {}", counter.raise(name, next))).await?;
@@ -47,6 +52,17 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
         }
     }
     Ok(())
+}
+
+/// The next ID of a table with `AUTO_ID_CACHE=1`, whichever tidb-server has given out the last one. `None` for another
+/// table, and if restarts of TiDB have skipped beyond the column in `source_sql`, the former source's definition.
+async fn next_uncached(target: &mut Inspector, table: &TargetTable, source_sql: &str) -> Result<Option<u64>> {
+    if !table.create_sql.as_ref().is_some_and(|sql| sql.contains(UNCACHED)) {
+        return Ok(None);
+    }
+    let current = target.create_table(&table.name).await?.as_deref().and_then(AutoIncrement::parse);
+    let max_id = AutoIncrement::parse(source_sql).map_or(0, |counter| counter.max_id());
+    Ok(current.map(|counter| counter.next).filter(|next| *next <= max_id))
 }
 
 /// The first value that the sequence has certainly not given out. No row shows which of the cached values were used.

@@ -47,3 +47,36 @@ async fn the_application_returns_from_tidb_with_its_rows_and_triggers() -> Resul
     ensure!(env.maria.number("SELECT MAX(id) FROM lib.shelf").await? == 5);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    let table = |name: &str, of: &str| format!("CREATE TABLE {name} (id {of} AUTO_INCREMENT PRIMARY KEY)");
+    let database = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
+    env.maria.execute(&[database]).await?;
+    env.target.execute(&[database, &table("app.existing", "INT")]).await?;
+    let tables = [("tiny", "TINYINT"), ("plain", "INT"), ("spread", "INT"), ("existing", "INT")];
+    for (name, of) in tables {
+        let name = format!("app.{name}");
+        env.maria.execute(&[&table(&name, of), &format!("INSERT INTO {name} VALUES (1), (2), (3)")]).await?;
+    }
+    env.migrate("app", &["maria"], "", "table-ids: ['spread=scattered']").await?;
+    let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
+    ensure!(report.contains("range of IDs for `app`.`existing`, so"), "{report}");
+    env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
+
+    for (name, _) in tables {
+        env.target.execute(&[&format!("INSERT INTO app.{name} VALUES (NULL), (NULL)")]).await?;
+        ensure!(env.target.number(&format!("SELECT MAX(id) FROM app.{name}")).await? == 5, "{name}");
+        env.target.execute(&[&format!("DELETE FROM app.{name} WHERE id = 5")]).await?;
+    }
+    let report = env.json(&format!("rollback app {ACCEPTED} --watch 1ms")).await?;
+    ensure!(report["result"] == true, "{report}");
+    contents::same((&env.maria, "app"), (&env.target, "app")).await?;
+    for (name, _) in tables {
+        env.maria.execute(&[&format!("INSERT INTO app.{name} VALUES (NULL)")]).await?;
+        ensure!(env.maria.number(&format!("SELECT MAX(id) FROM app.{name}")).await? == 6, "{name}");
+    }
+    Ok(())
+}
