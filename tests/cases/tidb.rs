@@ -5,6 +5,8 @@
 mod cluster;
 #[path = "tidb/corrections.rs"]
 mod corrections;
+#[path = "tidb/ids.rs"]
+mod ids;
 #[path = "tidb/jobs.rs"]
 mod jobs;
 #[path = "tidb/long_ddls.rs"]

@@ -31,6 +31,7 @@ use dm_copy_plan::{
     copy::{Copy, Verb},
     ledger::{ChunkJob, Ledger},
     position::SnapshotPosition,
+    regions::Regions,
 };
 use dm_ddl::Condition;
 use dm_feed::read_view;
@@ -91,6 +92,8 @@ pub(super) struct TableCopy {
     pub(super) one_view: Option<TableName>,
     /// Set if the table is split while it is copied.
     pub(super) split: Option<LazySplit>,
+    /// Set if the table is large, and its target in TiDB can be split at the bounds of its chunks.
+    pub(super) regions: Option<Regions>,
     /// Its filters only hold if the view stays open until it is copied.
     pub(super) needs_first_view: bool,
     /// The source's estimate of a row's size; 0 if it has none.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use dm_copy_plan::ledger::{CorruptPlan, Ledger};
-use dm_ddl::table::Table;
+use dm_ddl::table::{AutoIncrement, Table};
 use dm_dump::reader;
 use dm_dumpfile::Segment;
 use dm_fence::{ChunkRow, ChunkState};
@@ -28,7 +28,7 @@ use crate::{
     error::Error,
     planned_table::RoutedTable,
     round::{RoundEnd, writers},
-    target::Wanted,
+    target::{self, Wanted},
 };
 
 /// Loads the segments that are left.
@@ -98,5 +98,15 @@ async fn prepare(
     let prepared = run.create_targets(tables, &wanted, &mut to).await?;
     let _closed = to.disconnect().await;
     run.defer_indexes(to_defer).await?;
+    for Wanted { table, create_sql, .. } in &wanted {
+        if let Some(regions) = prepared.0.get(*table).and_then(|copy| copy.regions.as_ref())
+            && !ledger.is_partially_copied(table)
+            && let Some(counter) = AutoIncrement::parse(create_sql)
+        {
+            let bounds =
+                regions.even_bounds(&counter, tables[*table].entry.data_bytes.div_ceil(run.options.chunk_bytes));
+            target::regions::split(&run.ownership.target, table, regions.statements(&bounds)).await;
+        }
+    }
     Ok(prepared)
 }

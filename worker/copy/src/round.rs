@@ -19,6 +19,7 @@ use dm_copy_plan::{
     duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
     ledger::ChunkJob,
     position::SnapshotPosition,
+    regions::Regions,
 };
 use dm_ddl::table::Table;
 use dm_feed::ddl_watch::DdlWatch;
@@ -130,6 +131,7 @@ impl<'a> Round<'a> {
         self.estimate(&view.tables, &view.position);
         let mut jobs = Box::pin(self.chunk_jobs(&ready, &mut copies, &mut view)).await?;
         Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
+        Box::pin(self.split_regions(&copies, &jobs)).await;
         let n_jobs = if copies.values().any(|table| table.split.is_some()) { usize::MAX } else { jobs.len() };
         let n_bytes: u64 = ready.iter().map(|table| view.tables[table].entry.data_bytes).sum();
         let writers = Box::pin(writers::provide(self, n_jobs, n_bytes)).await?;
@@ -138,6 +140,21 @@ impl<'a> Round<'a> {
         let end = self.copy_chunks(&round, view, writers).await;
         self.show_incidents();
         end
+    }
+
+    /// Gives each chunk of a large table that has not begun a region of its own. Each round repeats this, because TiDB
+    /// merges regions that stay empty.
+    async fn split_regions(&self, copies: &BTreeMap<TableName, TableCopy>, jobs: &VecDeque<ChunkJob>) {
+        for (name, copy) in copies {
+            let Some(regions) = &copy.regions else { continue };
+            let is_begun = self.ledger().is_partially_copied(name);
+            if is_begun || self.stop.is_requested() {
+                continue;
+            }
+            let bounds: Vec<_> =
+                jobs.iter().filter(|job| job.row.table == *name).filter_map(|job| job.chunk.lower.clone()).collect();
+            target::regions::split(&self.ownership.target, name, regions.statements(&bounds)).await;
+        }
     }
 
     /// Creates the missing target tables. Returns how each wanted table is written, and the definition of its target.
@@ -208,12 +225,15 @@ impl<'a> Round<'a> {
         };
         let mapping = if self.has_shard_ddls() { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
         let refused = |source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source };
+        let is_large = routed.entry.data_bytes > self.options.chunk_bytes;
+        let regions = || Regions::new(table_def, spec.target, target_table_def, spec.extracted);
         Ok(TableCopy {
             copy: Copy::with_mapping(&spec, mapping.map_err(|error| refused(error.into()))?),
             identity: routed.identity.clone(),
             prerequisites: self.order.prerequisites(name).cloned().collect(),
             one_view: self.needs_one_view(name, table_def).then(|| self.order.group(name).clone()),
             split: None,
+            regions: (facts.is_tidb && is_large).then(regions).flatten(),
             needs_first_view: self.order.needs_first_view(name),
             row_bytes: routed.entry.data_bytes.saturating_sub(PAGE_BYTES).checked_div(routed.entry.rows).unwrap_or(0),
         })

@@ -7,6 +7,7 @@
 //! translator.
 
 pub(crate) mod merged;
+pub(crate) mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,6 +28,7 @@ pub mod ledger;
 pub mod position;
 pub mod probe;
 pub mod ranges;
+pub mod regions;
 pub mod revision;
 pub mod secondary_indexes;
 mod select;

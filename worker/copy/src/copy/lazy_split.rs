@@ -13,7 +13,7 @@ use dm_subtask::{
 use dm_throttle::Limiter;
 
 use super::{CopyRound, PairEnd, Readers, locked};
-use crate::{error::Error, source::splitter::Splitter};
+use crate::{error::Error, source::splitter::Splitter, target};
 
 /// The splitting of one table in one round.
 #[derive(Debug)]
@@ -61,6 +61,10 @@ impl LazySplit {
             found = find => found,
         };
         let Some(bound) = found? else { return Ok(None) };
+        if let Some(regions) = round.tables.get(&job.row.table).and_then(|table| table.regions.as_ref()) {
+            let statements = regions.statements(std::slice::from_ref(&bound));
+            target::regions::split(&round.target, &job.row.table, statements).await;
+        }
         let mut rest = job.split_off(bound, self.next_number());
         let rows = [job.take_rows(), rest.take_rows()].concat();
         let statements = Vec::from_iter(rows.iter().map(|row| checkpoint::put(&round.target, row)));
