@@ -17,6 +17,8 @@ const MIN_WAIT_MS: u64 = 2_000;
 /// Binlog timestamps have whole seconds, so smaller changes of the lag are noise.
 const LAG_NOISE: Duration = Duration::from_secs(2);
 const MAX_TABLES: usize = 3;
+/// From this rate on, a table whose inserts all go to one region is reported. It is a rule of thumb.
+const HOT_INSERTS_PER_SECOND: u64 = 1_000;
 
 /// The state of a stream at one instant.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +43,8 @@ pub struct Probe {
     pub oldest_batch_rows: Vec<(TableName, u64)>,
     /// Since the previous probe.
     pub times: TargetTimes,
+    /// The rows that were inserted into TiDB at a rising key since the previous probe, by source table.
+    pub rising_inserts: BTreeMap<TableName, u64>,
 }
 
 /// What the binlog reader is doing.
@@ -104,6 +108,8 @@ pub struct Profile {
     pub tables: Vec<TableName>,
     pub times: TargetTimes,
     pub trend: Trend,
+    /// The source tables with many inserts at a rising key, with their inserts per second; the busiest first.
+    pub hot_tables: Vec<(TableName, u64)>,
 }
 
 /// Whether the source's binlog has events that were not read yet.
@@ -166,7 +172,21 @@ impl Profiler {
             tables: busiest_tables(&at_target),
             times: self.window.iter().fold(TargetTimes::default(), |sum, slot| sum.plus(slot.probe.times)),
             trend: self.trend().unwrap_or_default(),
+            hot_tables: self.hot_tables(),
         }
+    }
+
+    /// The rate is that of a whole window even before one has passed, so that a short burst does not count.
+    fn hot_tables(&self) -> Vec<(TableName, u64)> {
+        let mut inserts: BTreeMap<&TableName, u64> = BTreeMap::new();
+        for (table, n_rows) in self.window.iter().flat_map(|slot| &slot.probe.rising_inserts) {
+            *inserts.entry(table).or_default() += n_rows;
+        }
+        let span_ms = self.window.iter().map(|slot| slot.weight_ms).sum::<u64>().max(WINDOW_MS);
+        let mut rates = Vec::from_iter(inserts.into_iter().map(|(table, n_rows)| (table, n_rows * 1_000 / span_ms)));
+        rates.retain(|(_, rate)| *rate >= HOT_INSERTS_PER_SECOND);
+        rates.sort_by_key(|(_, rate)| Reverse(*rate));
+        rates.into_iter().take(MAX_TABLES).map(|(table, rate)| (table.clone(), rate)).collect()
     }
 
     fn dominant_wait(&self) -> Option<(Wait, u64)> {

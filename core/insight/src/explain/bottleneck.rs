@@ -13,7 +13,7 @@ pub struct Bottleneck {
     /// False if the subtask catches up even if nobody follows the advice.
     pub needs_action: bool,
     pub command: Option<NextCommand>,
-    /// Tables that wait without slowing the others.
+    /// Tables that wait without slowing the others, or that would be a hotspot in TiDB.
     pub notes: Vec<String>,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dm_model::{
     TableName,
-    human::{duration, example},
+    human::{count, duration, example},
 };
 
 use super::{
@@ -74,7 +74,26 @@ impl Replication<'_> {
             None => self.explain_wait(),
         };
         let others = [Work::Copy, Work::Validation].into_iter().filter_map(|it| throttled::explain(self.throttle, it));
-        Bottleneck { notes: detached.chain(others).map(|it| it.summary).collect(), ..bottleneck }
+        let notes = detached.chain(others).map(|it| it.summary).chain(self.hot_tables()).collect();
+        Bottleneck { notes, ..bottleneck }
+    }
+
+    /// A note for each table that would be a hotspot in TiDB. There is none while replication catches up, because its
+    /// rates are then higher than the application's.
+    fn hot_tables(&self) -> Vec<String> {
+        if matches!(self.profile.trend, Trend::Shrinking { .. }) {
+            return Vec::new();
+        }
+        let note = |(table, rate): &(TableName, u64)| {
+            format!(
+                "{table} gets {} inserts a second at a rising key, and TiDB writes them all to one region. To spread \
+                 them, add `{}.{}=scattered` to `table-ids` or `--table-ids`, and run `table copy` before the cutover.",
+                count(*rate),
+                table.schema,
+                table.table,
+            )
+        };
+        self.profile.hot_tables.iter().map(note).collect()
     }
 
     fn explain_wait(&self) -> Bottleneck {

@@ -139,3 +139,15 @@ fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
     assert_eq!(behind.explain().notes, ["For 12 min, `s`.`t` (and 2 more) has been waiting at a shard DDL."]);
     assert_eq!(Replication { lag: Some(secs(1)), ..behind }.explain().cause, Cause::ShardLock);
 }
+
+#[test]
+fn many_inserts_at_a_rising_key_are_named_unless_replication_catches_up() {
+    let notes = |n_per_probe: u64, lag_at: fn(Duration) -> Duration| {
+        let rising_inserts = [(TableName::new("shop", "log"), n_per_probe)].into();
+        let probe = Probe { rising_inserts, ..reading(ReaderState::Starved) };
+        lagging(&profile(&[(20, probe, Binlog::Exhausted)], lag_at)).explain().notes.concat()
+    };
+    assert!(notes(500, |_| secs(0)).contains("`shop.log=scattered`"));
+    assert_eq!(notes(200, |_| secs(0)), "");
+    assert_eq!(notes(500, |now| secs(60) - now), "");
+}

@@ -127,6 +127,7 @@ pub struct Mapping {
     n_filled: usize,
     /// Other source tables may write to the same target.
     is_shard: bool,
+    has_rising_key: bool,
 }
 
 impl Mapping {
@@ -197,6 +198,7 @@ impl Mapping {
             strictness: Strictness::of(spec, &columns),
             n_filled: 0,
             is_shard: false,
+            has_rising_key: spec.dialect == Dialect::TiDb && plan::has_rising_key(spec.target_table_def),
             merging_columns,
             upsertable,
             columns,
@@ -217,6 +219,11 @@ impl Mapping {
 
     pub fn target(&self) -> &TableName {
         &self.target
+    }
+
+    /// Whether the target is TiDB, and stores all new rows in the table's last region.
+    pub fn has_rising_key(&self) -> bool {
+        self.has_rising_key
     }
 
     pub fn dialect(&self) -> Dialect {

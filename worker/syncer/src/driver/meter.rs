@@ -1,7 +1,7 @@
 //! Records the metrics of one stream under DM's metric names. Nothing here affects replication.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::Instant,
 };
@@ -38,6 +38,8 @@ pub(super) struct Meter {
     /// The times since `probed_at`.
     decoding_secs: f64,
     target_times: TargetTimes,
+    /// As in [`Probe`].
+    rising_inserts: BTreeMap<TableName, u64>,
 }
 
 /// Histograms that are used for every event, so they are looked up once.
@@ -73,6 +75,8 @@ struct Count {
     schema: String,
     table: String,
     n: u64,
+    /// The source table, if these are inserts at a rising key.
+    rising: Option<TableName>,
 }
 
 fn observe(histogram: Option<&Histogram>, seen: f64) {
@@ -110,6 +114,7 @@ impl Meter {
             probed_at: Instant::now(),
             decoding_secs: 0.0,
             target_times: TargetTimes::default(),
+            rising_inserts: BTreeMap::new(),
         }
     }
 
@@ -183,6 +188,7 @@ impl Meter {
                     schema: table.map(|table| table.schema.clone()).unwrap_or_default(),
                     table: table.map(|table| table.table.clone()).unwrap_or_default(),
                     n: 1,
+                    rising: None,
                 };
                 (0, vec![count], true)
             }
@@ -213,6 +219,9 @@ impl Meter {
         let took = (now - given.since).as_secs_f64();
         for count in &given.counts {
             count.add(&self.metrics, "syncer_finished_jobs_total", &given.queue);
+            if let Some(table) = &count.rising {
+                *self.rising_inserts.entry(table.clone()).or_default() += count.n;
+            }
         }
         let stage = if given.is_ddl { "ddl-exec" } else { "dml-exec" };
         self.metrics.observe("syncer_binlog_transform_cost", &[stage], took);
@@ -250,6 +259,7 @@ impl Meter {
             probe.oldest_batch_rows = counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
             probe.oldest_batch_age = oldest.since.elapsed();
         }
+        probe.rising_inserts = std::mem::take(&mut self.rising_inserts);
         Probe { times: std::mem::take(&mut self.target_times), ..probe }
     }
 
@@ -281,7 +291,7 @@ impl Meter {
 
 impl Count {
     fn plain(kind: &'static str) -> Self {
-        Self { kind, schema: String::new(), table: String::new(), n: 1 }
+        Self { kind, schema: String::new(), table: String::new(), n: 1, rising: None }
     }
 
     fn add(&self, metrics: &SubtaskMetrics, series: &str, queue: &str) {
@@ -320,6 +330,8 @@ impl Count {
             ChangeKind::Delete => "delete",
         };
         let target = change.target();
-        Self { kind, schema: target.schema.clone(), table: target.table.clone(), n: 0 }
+        let is_rising = change.kind() == ChangeKind::Insert && change.mapping().has_rising_key();
+        let rising = is_rising.then(|| change.source().clone());
+        Self { kind, schema: target.schema.clone(), table: target.table.clone(), n: 0, rising }
     }
 }

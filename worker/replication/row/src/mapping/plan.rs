@@ -14,6 +14,20 @@ use crate::{
     literal::Dialect,
 };
 
+/// Whether TiDB stores the rows in the order of their insertion: by a counter, by a time, or by its hidden row ID.
+pub(super) fn has_rising_key(target: &Table) -> bool {
+    let is_spread = ["SHARD_ROW_ID_BITS", "PARTITION BY HASH", "PARTITION BY KEY"];
+    if is_spread.iter().any(|option| target.tail.contains(option)) {
+        return false;
+    }
+    let Some(key) = target.primary_key() else { return true };
+    let first = index_columns(key).and_then(|names| target.column(names.first()?));
+    first.is_some_and(|(_, column)| {
+        column.auto_increment
+            || matches!(column.data_type, DataType::Date | DataType::DateTime { .. } | DataType::Timestamp { .. })
+    })
+}
+
 /// The target's unique keys whose columns are all written, NOT NULL keys first.
 pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<UniqueKey> {
     let mut found: Vec<UniqueKey> = target
