@@ -80,6 +80,7 @@
 mod activity;
 mod binlog;
 mod census;
+mod foreign_proxies;
 mod grant_tables;
 mod impose;
 mod kill;
@@ -95,6 +96,7 @@ mod watch;
 
 pub(crate) use self::strays::{StrayWrites, Strays};
 pub use self::{
+    foreign_proxies::foreign_proxies,
     impose::impose,
     readers::readers,
     restriction::{admit_reverse, describe, lift, reimpose},

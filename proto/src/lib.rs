@@ -71,5 +71,9 @@ pub use pass_through::PassedOn;
 /// Descriptors of all messages, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+/// The connection attribute by which a proxy marks its logins. Its value is the UUID and the address of the proxy's
+/// `Hello`, separated by a space.
+pub const PROXY_ATTRIBUTE: &str = "dm_proxy";
+
 /// The largest message a client, a worker or a master may send. Commands are limited to 1 MiB at the API.
 pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;

@@ -160,7 +160,9 @@ impl<'a> Side<'a> {
     /// Adds the duties of a cutover that moves the application away from this server.
     fn plan_leaving(&mut self) {
         self.duties.extend(Duty::to_block_accounts(self.grants.platform()));
-        self.duties.extend(self.has_performance_schema.then_some(Duty::ReadDigests));
+        if self.has_performance_schema {
+            self.duties.extend([Duty::ReadDigests, Duty::FindProxies]);
+        }
     }
 
     /// A sentence about a pattern that matches no visible database, which may be for lack of privileges.

@@ -36,6 +36,10 @@ pub(crate) enum BlockProblem {
     Bypassing { side: Side, sessions: String },
     #[error("the block has ended sessions of {side} that no dm-proxy held: {sessions}")]
     Bypassed { side: Side, sessions: String },
+    #[error(
+        "the dm-proxy at {addresses} forwards to {side}, but is not attached to this task, so its clients would stay there"
+    )]
+    ForeignProxies { side: Side, addresses: String },
     #[error("the application uses DM's own account {account} in {side}, and the block cannot stop it")]
     SharedAccount { side: Side, account: String },
     #[error("the block would stop nobody in {side}: only DM and administrators can write ({accounts})")]
@@ -134,6 +138,10 @@ impl Coded for BlockProblem {
             ),
             Self::Bypassing { .. } => (61928, "Point these clients at a proxy, so that they move without an error."),
             Self::Bypassed { .. } => (61929, "Point these clients at a proxy."),
+            Self::ForeignProxies { .. } => (
+                61995,
+                "Stop that proxy with SIGINT, and start it with this task and these masters. If its clients use only other databases, accept this finding.",
+            ),
             Self::SharedAccount { .. } => (
                 61503,
                 "Give DM an account of its own, or stop the application yourself and add `--block external`. On MySQL, `--block server --no-reverse` also works.",

@@ -140,6 +140,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         let proxied = proxied.map(|it| it.connection).collect();
         of_writers.extend(Box::pin(survey.bypassers(migration, &proxied)).await?);
     }
+    of_writers.extend(Box::pin(super::proxies::foreign(status.leading, migration)).await?);
     let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat())
         .with_evidence("the write block, but not every session");
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);

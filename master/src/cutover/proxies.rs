@@ -6,7 +6,7 @@ pub(crate) mod stream;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dm_cutover::{Migration, Result, Source, checklist};
+use dm_cutover::{Migration, Result, Source, checklist, write_block};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
@@ -44,6 +44,25 @@ pub(super) async fn survey(leading: &LeaderState, migration: &Migration) -> Resu
     let state = leading.cluster.local();
     let proxies = attached(&state, &migration.task);
     Ok(proxies.iter().map(|it| it.name.clone()).zip(ask(leading, migration, proxies).await?).collect())
+}
+
+/// A finding for each source to which a proxy forwards that is not attached to the task.
+pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Result<Vec<Finding>> {
+    let state = leading.cluster.local();
+    let own: BTreeSet<_> = attached(&state, &migration.task).iter().map(|proxy| proxy.instance_uuid.clone()).collect();
+    let mut findings = Vec::new();
+    for source in &migration.sources {
+        let address = source.address().to_string();
+        let of_other_tasks: Vec<String> = state
+            .routes()
+            .filter(|route| route.address(route.side) == address)
+            .flat_map(|route| &route.proxies)
+            .filter(|proxy| !own.contains(&proxy.instance_uuid))
+            .map(|proxy| proxy.address.clone())
+            .collect();
+        findings.extend(write_block::foreign_proxies(source, &own, of_other_tasks).await?);
+    }
+    Ok(findings)
 }
 
 /// Waits until the proxies have their standby connections, and returns the processes that are ready for a hold.

@@ -64,6 +64,7 @@ rows! {
     SetReadOnly, "source", "set `read_only`, for `--block server`";
     OverrideReadOnly, "source", "write in spite of `read_only`";
     ReadDigests, "source", "[check statements](../verify/statements.md)";
+    FindProxies, "source", "find proxies that the masters do not know";
     ReadViews, "both", "read views";
     ReadTriggers, "both", "read triggers";
     ReadEvents, "both", "read events";

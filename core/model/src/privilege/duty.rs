@@ -52,6 +52,8 @@ pub enum Duty {
     OverrideReadOnly,
     /// Reading the application's statements from `performance_schema`, if that is enabled.
     ReadDigests,
+    /// Finding the connections of proxies in `performance_schema`, if that is enabled.
+    FindProxies,
 
     ReadViews,
     ReadTriggers,
@@ -228,6 +230,7 @@ impl Duty {
             Self::SetReadOnly | Self::OverrideReadOnly if mariadb((10, 5, 2)) => global("READ_ONLY ADMIN", SUPER),
             Self::KillSessions | Self::SkipBinlog | Self::SetReadOnly | Self::OverrideReadOnly => global("SUPER", &[]),
             Self::ReadDigests => select("performance_schema", "events_statements_summary_by_digest"),
+            Self::FindProxies => select("performance_schema", "session_connect_attrs"),
 
             Self::ReadViews => migrated(&["SHOW VIEW"]),
             Self::ReadTriggers | Self::CreateTriggers => migrated(&["TRIGGER"]),

@@ -10,6 +10,8 @@ const PREAMBLE_LEN: usize = 32;
 const UTF8MB4_GENERAL_CI: u8 = 45;
 /// MariaDB's 128 characters of 4 bytes.
 const MAX_NAME_LEN: usize = 512;
+/// The default of `performance_schema_session_connect_attrs_size`. MySQL logs a warning for each login above it.
+const MAX_ATTRIBUTES_LEN: usize = 512;
 const REQUIRED: Flags = Flags::CLIENT_PROTOCOL_41.union(Flags::CLIENT_SECURE_CONNECTION);
 
 /// Who logs in, and with which options.
@@ -92,6 +94,16 @@ impl HandshakeResponse {
             proof: Proof { plugin: greeting.plugin.clone(), nonce: Vec::new(), answer: Vec::new() },
             max_packet_bytes: 0,
             attributes: Vec::new(),
+        }
+    }
+
+    /// Appends a connection attribute, unless the server would then truncate the attributes.
+    pub fn add_attribute(&mut self, name: &str, value: &str) {
+        let mut attribute: Vec<u8> = Vec::new();
+        attribute.put_lenenc_str(name.as_bytes());
+        attribute.put_lenenc_str(value.as_bytes());
+        if self.attributes.len() + attribute.len() <= MAX_ATTRIBUTES_LEN {
+            self.attributes.extend(attribute);
         }
     }
 

@@ -1,7 +1,10 @@
 //! The three logins of a session: the client's own, its repetition on the other server, and `COM_CHANGE_USER`.
 //! Every step has a time limit. A login that is cancelled instead counts towards the server's `max_connect_errors`.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, HandshakeResponse, Proof, Secret};
 use rustls::ServerConfig;
@@ -26,6 +29,8 @@ struct Shared {
     certificate: Option<Arc<ServerConfig>>,
     is_self_signed: bool,
     keys: Keys,
+    /// The name and the value of the connection attribute that every login gets.
+    mark: OnceLock<(&'static str, String)>,
 }
 
 impl Authenticator {
@@ -38,7 +43,12 @@ impl Authenticator {
             ClientTls::SelfSigned => Some(tls::self_signed()?),
             ClientTls::Certificate(config) => Some(config),
         };
-        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new() })))
+        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new(), mark: OnceLock::new() })))
+    }
+
+    /// Adds this connection attribute to all later logins. Only the first call has an effect.
+    pub fn mark_logins(&self, name: &'static str, value: String) {
+        self.0.mark.get_or_init(|| (name, value));
     }
 
     /// Replaces the `(user, password)` pairs of the password file. Applies to open sessions too.
@@ -130,7 +140,10 @@ impl Authenticator {
     ) -> Result<u16> {
         let mut client = Packets { stream: client, peer: Peer::Client, sequence: 1 };
         let login = identity.login.decode_change_user(payload).ok_or(Error::Protocol(Peer::Client));
-        let login = client.report(login).await?;
+        let mut login = client.report(login).await?;
+        if let Some((name, value)) = self.0.mark.get() {
+            login.add_attribute(name, value);
+        }
         let mut server = Challenge::new(server, &login.proof);
         client.report(server.send(&login.encode_change_user()).await).await?;
         let (changed, status) = Box::pin(Relay { keys: &self.0.keys, client, server, login }.run()).await?;
@@ -162,6 +175,11 @@ impl Authenticator {
         let packet = if client.stream.is_tls() { client.read().await? } else { first };
         let mut login = client.report(HandshakeResponse::decode(&packet, &offer).ok_or(Error::Protocol(peer))).await?;
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, stream.is_tls());
+        if let Some((name, value)) = self.0.mark.get() {
+            // No answer of the server depends on this capability, so the client need not have it.
+            login.capabilities |= offer.capabilities & CapabilityFlags::CLIENT_CONNECT_ATTRS;
+            login.add_attribute(name, value);
+        }
         Ok((stream, login))
     }
 }
