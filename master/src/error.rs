@@ -301,7 +301,7 @@ impl Coded for Error {
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
             }
-            Self::ProxyRuns { .. } => master(61902, Level::Medium, "Stop it with SIGTERM; it then removes itself."),
+            Self::ProxyRuns { .. } => master(61902, Level::Medium, "Stop it with SIGINT; it then removes itself."),
             Self::ProxyUnknown { .. } => {
                 master(61903, Level::Medium, "Run `dmctl list-member --proxy`, which shows the names.")
             }

@@ -1,5 +1,5 @@
-//! Starts the parts of the process. Whatever can be wrong with the flags fails before the proxy attaches, because
-//! every cutover waits for an attached proxy.
+//! Starts the parts of the process. Whatever can be wrong with the flags fails before the proxy attaches or replaces
+//! another, because every cutover waits for an attached proxy.
 
 use std::{
     io,
@@ -13,7 +13,8 @@ use dm_config::{
     logging::RawLog,
     server_tls::{RawTls, TlsPaths},
 };
-use dm_proto::proxy::Hello;
+use dm_proto::proxy::{Hello, Welcome};
+use dm_proxy_gate::Directive;
 use dm_proxy_sessions::{
     Options, Service,
     login::{Authenticator, ClientTls},
@@ -26,11 +27,14 @@ use dm_runtime::{
     token::{self, Bearer},
     version,
 };
+use futures::FutureExt;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio::{
     net::{TcpListener, TcpSocket},
+    signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
+    time::timeout,
 };
 use tracing::{info, warn};
 
@@ -38,11 +42,13 @@ use crate::{
     accounts::Accounts,
     flags::Flags,
     gatekeeper::{Gatekeeper, View},
+    handover::{Inheritance, Offer},
     leader::Leader,
     metrics,
     questions::Respondent,
     recording::Recording,
     servers::Servers,
+    store::{SideWriter, Store, Stored},
 };
 
 /// New clients wait in the kernel's queue during a hold. The kernel limits it to `net.core.somaxconn`.
@@ -51,8 +57,28 @@ const BACKLOG: u32 = 65_535;
 const INBOX: usize = 64;
 /// Holds the token, unless `--token-file` is given.
 const TOKEN_ENV: &str = "DM_PROXY_TOKEN";
+/// How long the sessions of a replaced proxy may end by themselves, as those of a web request do, before it drains.
+const LINGER: Duration = Duration::from_secs(3);
+/// Longer than a predecessor needs to drain and to leave.
+const EXIT_LIMIT: Duration = Duration::from_secs(15);
+/// What clients are told while the proxy has neither a leader nor a stored side.
+const NO_SIDE: &str = "the active server is unknown, because this proxy is new or was stopped during a cutover, and no \
+     dm-master has accepted it; start the masters, or `dmctl migrate`";
 
-/// Runs a proxy until it is drained.
+struct Ports {
+    application: TcpListener,
+    status: Option<TcpListener>,
+    /// A predecessor has left the stored side to this process, and may still have sessions.
+    is_successor: bool,
+}
+
+/// Why the proxy has stopped serving.
+enum End {
+    Stopped,
+    Replaced,
+}
+
+/// Runs a proxy until it is drained or replaced.
 ///
 /// # Errors
 /// A flag is wrong, a port is taken, or the leader refuses the proxy at its start.
@@ -61,30 +87,38 @@ pub fn start(flags: &Flags) -> Result<()> {
     // A session needs three file descriptors, and the usual soft limit is 1,024.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files).context("raise the limit of open files")?;
+    // The address proves that a predecessor has ended, so a host without a name must not resemble another one.
+    let host =
+        std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
+    // Its lock tells a successor that no session is left, so it outlives the runtime.
+    let store = Arc::new(Store::open(flags, host.trim())?);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     // The connection to the leader runs on this thread, so busy sessions do not delay it.
-    let ended = runtime.block_on(Box::pin(run(flags)));
+    let ended = runtime.block_on(Box::pin(run(flags, host.trim(), &store)));
     runtime.shutdown_timeout(Duration::from_millis(500));
     ended
 }
 
-async fn run(flags: &Flags) -> Result<()> {
+async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let (shutdown, tasks, view) = (Shutdown::on_signals()?, Tasks::new(), watch::Sender::<View>::default());
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let authenticator = Authenticator::new(client_tls(flags)?)?;
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
     let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
     let recording = Recording::start().context("start a thread")?;
-    let listener = listen(flags.listen).with_context(|| format!("cannot listen on {}", flags.listen))?;
+    let tls = cluster_tls(flags)?;
+    let Ports { application: listener, status: status_listener, is_successor } = open_ports(flags, store).await?;
+    let offer = Offer::new(&listener, status_listener.as_ref())?;
     let (addr, registry, seen) = (listener.local_addr()?, Metrics::new(), view.subscribe());
     metrics::register(&registry, view.subscribe());
     let readiness = move || seen.borrow().readiness();
     let routes = serve::status_routes(registry).merge(probes::routes(shutdown.clone(), readiness));
-    let status_listener = serve::listen_if_set(flags.status_addr.as_deref()).await?;
-    let _status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, routes));
+    let status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, routes));
 
-    let hello = hello(flags, addr);
+    let hello = hello(flags, host, addr);
     info!(name = hello.name, task = hello.task, %addr, version = version::VERSION, "dm-proxy starts");
+    authenticator.mark_logins(dm_proto::PROXY_ATTRIBUTE, format!("{} {}", hello.instance_uuid, hello.address));
     let is_exposed = !addr.ip().is_loopback();
     if is_exposed {
         warn!(
@@ -93,28 +127,117 @@ async fn run(flags: &Flags) -> Result<()> {
              with a firewall. The dry run of a cutover names these accounts"
         );
     }
-    let mut leader = Leader::new(hello, flags, cluster_tls(flags)?, bearer);
-    let Some(welcome) = shutdown.drain.run_until_cancelled(leader.attach()).await.transpose()? else { return Ok(()) };
-    let served = async {
-        let servers = Servers::decode(welcome)?;
-        let [source, target] = servers.for_sessions(flags)?;
-        let recorder = (!flags.no_workload).then(|| recording.recorders());
-        let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
-        let (orders, inbox) = mpsc::channel(INBOX);
-        let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.clone(), is_exposed });
-        tokio::select! {
-            biased;
-            () = shutdown.kill.cancelled() => {}
-            () = Gatekeeper::new(respondent, view.clone(), shutdown.drain.clone()).run(inbox, &tasks) => {}
-            never = leader.follow(&servers, &orders, &view) => match never {},
-            _ = service.run(shutdown.drain.clone()) => {}
+    let mut leader = Leader::new(hello, flags, tls, bearer);
+    let first = Box::pin(first_side(&mut leader, store, &listener, is_successor));
+    let Some((welcome, resumed)) = shutdown.drain.run_until_cancelled(first).await.transpose()? else { return Ok(()) };
+    let decoded = Servers::decode(welcome.clone()).and_then(|servers| Ok((servers.for_sessions(flags)?, servers)));
+    let ([source, target], servers) = match decoded {
+        Ok(decoded) => decoded,
+        Err(error) => {
+            leader.leave(store).await;
+            return Err(error);
         }
-        Ok(())
     };
-    let ended = served.await;
-    leader.leave().await;
+    let recorder = (!flags.no_workload).then(|| recording.recorders());
+    let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
+    let (orders, inbox) = mpsc::channel(INBOX);
+    let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.clone(), is_exposed });
+    let side = SideWriter::new(store.clone(), welcome);
+    let gatekeeper = Gatekeeper::start(respondent, side, resumed, view.clone(), shutdown.drain.clone()).await;
+    let follow = async {
+        store.outlast_predecessor().await;
+        leader.follow(&servers, &orders, &view).await
+    };
+    let (replaced, mut serving) = (service.replaced(), service.run(shutdown.drain.clone()));
+    // One task polls all of these, so the gatekeeper reports and stores nothing after the offer is taken.
+    let end = tokio::select! {
+        biased;
+        () = shutdown.kill.cancelled() => End::Stopped,
+        () = gatekeeper.run(inbox, &tasks) => End::Stopped,
+        never = follow => match never {},
+        () = offer.until_taken(store, &view, &shutdown.drain) => End::Replaced,
+        () = &mut serving => End::Stopped,
+    };
+    match end {
+        End::Stopped => {
+            drop(serving);
+            if flags.leave_on_terminate || interrupt.recv().now_or_never().is_some() {
+                leader.leave(store).await;
+            } else {
+                leader.stay();
+            }
+        }
+        End::Replaced => {
+            info!("a new dm-proxy has taken over the port");
+            // The successor serves under this process's membership, which must stay silent until it has attached.
+            drop((leader, status_port));
+            replaced.cancel();
+            if timeout(LINGER, &mut serving).await.is_err() {
+                shutdown.drain.cancel();
+                shutdown.kill.run_until_cancelled(serving).await;
+            }
+        }
+    }
     info!("dm-proxy ends");
-    ended
+    Ok(())
+}
+
+/// Takes the ports of a running proxy, or else binds them.
+async fn open_ports(flags: &Flags, store: &Store) -> Result<Ports> {
+    let bind = || {
+        listen(flags.listen).with_context(|| {
+            format!(
+                "cannot listen on {} (a running dm-proxy is replaced only with the same --task, --listen and \
+                 --data-dir, and not during a cutover)",
+                flags.listen
+            )
+        })
+    };
+    let status_addr = flags.status_addr.as_deref();
+    let Some(mut inheritance) = Inheritance::claim(store).await? else {
+        let application = bind()?;
+        let exited = timeout(EXIT_LIMIT, store.outlast_predecessor()).await;
+        exited.context("an earlier dm-proxy with this --task and --listen has not exited; kill it")?;
+        return Ok(Ports { application, status: serve::listen_if_set(status_addr).await?, is_successor: false });
+    };
+    info!("this process replaces a running dm-proxy, and attaches when that has exited");
+    let application = inheritance.take(|addr| addr == flags.listen).map_or_else(bind, Ok)?;
+    let status =
+        match inheritance.take(|addr| status_addr.is_some_and(|own| own.ends_with(&format!(":{}", addr.port())))) {
+            Some(listener) => Some(listener),
+            // The application depends on this process by now.
+            None => serve::listen_if_set(status_addr).await.unwrap_or_else(|error| {
+                warn!(%error, "this proxy runs without its status port");
+                None
+            }),
+        };
+    Ok(Ports { application, status, is_successor: true })
+}
+
+/// The servers, and the stored directive if the proxy begins without a leader. Until it knows either, clients get an error.
+async fn first_side(
+    leader: &mut Leader,
+    store: &Store,
+    listener: &TcpListener,
+    is_successor: bool,
+) -> Result<(Welcome, Option<Directive>)> {
+    // A leader takes precedence, because an operator may have removed this proxy while it was down.
+    if !is_successor && let Some(welcome) = leader.try_attach().await? {
+        return Ok((welcome, None));
+    }
+    if let Some(Stored { welcome, directive }) = store.read() {
+        leader.resume(&welcome);
+        return Ok((welcome, Some(directive)));
+    }
+    let attach = async {
+        store.outlast_predecessor().await;
+        leader.attach().await
+    };
+    tokio::select! {
+        biased;
+        welcome = attach => Ok((welcome?, None)),
+        never = dm_proxy_sessions::refuse(listener, NO_SIDE) => match never {},
+    }
 }
 
 fn start_logging(flags: &Flags) -> Result<()> {
@@ -135,15 +258,12 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-fn hello(flags: &Flags, addr: SocketAddr) -> Hello {
-    let instance_uuid = uuid::Uuid::new_v4().to_string();
-    // The address proves that a predecessor has ended, so a host without a name must not resemble another one.
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| instance_uuid.clone());
+fn hello(flags: &Flags, host: &str, addr: SocketAddr) -> Hello {
     let is_on_every_host = addr.ip().is_unspecified() || addr.ip() == Ipv4Addr::LOCALHOST;
     Hello {
-        name: flags.name.as_deref().unwrap_or(host.trim()).to_owned(),
-        instance_uuid,
-        address: if is_on_every_host { format!("{}:{}", host.trim(), addr.port()) } else { addr.to_string() },
+        name: flags.name.as_deref().unwrap_or(host).to_owned(),
+        instance_uuid: uuid::Uuid::new_v4().to_string(),
+        address: if is_on_every_host { format!("{host}:{}", addr.port()) } else { addr.to_string() },
         task: flags.task.clone(),
         cluster_id: String::new(),
         version: version::VERSION.to_owned(),

@@ -1,6 +1,9 @@
 //! dm-proxy's command line. There is no configuration file: the servers come from the task.
 
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::{
+    net::{Ipv4Addr, SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+};
 
 use clap::Parser;
 
@@ -20,6 +23,12 @@ pub struct Flags {
     /// name in the member list; default: the host's name
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// where the proxy stores its side, so that it can restart without a master; default: ~/.local/state/dm/proxy
+    #[arg(long, env = "DM_PROXY_DATA_DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// leave the cluster on SIGTERM, as on SIGINT; otherwise the proxy stays a member, and cutovers wait for its restart
+    #[arg(long)]
+    pub(crate) leave_on_terminate: bool,
     /// address for probes and metrics, in plain HTTP
     #[arg(long)]
     pub(crate) status_addr: Option<String>,

@@ -1,8 +1,8 @@
-//! Owns the [`Gate`], executes its actions on the sessions, and only then publishes its status.
+//! Owns the [`Gate`], executes its actions on the sessions, stores its side, and only then publishes its status.
 
 use std::{sync::Arc, time::Duration};
 
-use dm_proto::proxy::{Answer, Question, Report, proxy_message::Body as Up};
+use dm_proto::proxy::{Answer, Question, Report, Welcome, proxy_message::Body as Up};
 use dm_proxy_gate::{Action, Directive, Gate, Hold, Phase, Status};
 use dm_proxy_sessions::{Counters, Held};
 use dm_runtime::{Tasks, probes::Readiness};
@@ -14,7 +14,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::questions::{Respondent, client_session};
+use crate::{
+    questions::{Respondent, client_session},
+    store::SideWriter,
+};
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How many obstacles or closed sessions a report names.
@@ -24,6 +27,8 @@ type HoldResult = Result<Held, Vec<dm_proxy_sessions::Report>>;
 
 /// What the leader sends. A question passes through here so that the directive before it has taken effect.
 pub(crate) enum Input {
+    /// The directives that follow are this cluster's.
+    Welcome(Box<Welcome>),
     Directive(Directive),
     Question(Question, mpsc::WeakSender<Up>),
 }
@@ -46,6 +51,9 @@ impl View {
 
 pub(crate) struct Gatekeeper {
     gate: Gate,
+    side: SideWriter,
+    /// The last welcome, until the gate obeys its cluster.
+    welcome: Option<Box<Welcome>>,
     respondent: Arc<Respondent>,
     holding: Option<BoxFuture<'static, (Hold, HoldResult)>>,
     /// What the report says about the last hold.
@@ -55,9 +63,19 @@ pub(crate) struct Gatekeeper {
 }
 
 impl Gatekeeper {
-    /// Publishes the first report.
-    pub(crate) fn new(respondent: Arc<Respondent>, view: watch::Sender<View>, drain: CancellationToken) -> Self {
-        let keeper = Self { gate: Gate::default(), respondent, holding: None, outcome: Report::default(), view, drain };
+    /// Obeys the directive that a predecessor has stored, if it is `resumed`, and publishes the first report.
+    pub(crate) async fn start(
+        respondent: Arc<Respondent>,
+        side: SideWriter,
+        resumed: Option<Directive>,
+        view: watch::Sender<View>,
+        drain: CancellationToken,
+    ) -> Self {
+        let (gate, outcome) = (Gate::default(), Report::default());
+        let mut keeper = Self { gate, side, welcome: None, respondent, holding: None, outcome, view, drain };
+        if let Some(directive) = resumed {
+            keeper.on_directive(directive).await;
+        }
         keeper.publish();
         keeper
     }
@@ -70,10 +88,8 @@ impl Gatekeeper {
             tokio::select! {
                 biased;
                 input = inbox.recv() => match input {
-                    Some(Input::Directive(directive)) => {
-                        let actions = self.gate.on_directive(directive);
-                        self.execute(actions).await;
-                    }
+                    Some(Input::Welcome(welcome)) => self.welcome = Some(welcome),
+                    Some(Input::Directive(directive)) => self.on_directive(directive).await,
                     Some(Input::Question(Question { id, body }, outbox)) => {
                         let respondent = Arc::clone(&self.respondent);
                         tasks.spawn("question", async move {
@@ -88,6 +104,17 @@ impl Gatekeeper {
             }
             self.publish();
         }
+    }
+
+    async fn on_directive(&mut self, directive: Directive) {
+        let is_foreign = self.welcome.as_ref().is_some_and(|new| new.cluster_id != self.side.welcome.cluster_id);
+        let actions =
+            if is_foreign { self.gate.on_foreign_directive(directive) } else { self.gate.on_directive(directive) };
+        let is_obeyed = !self.gate.status().is_contradicted;
+        if let Some(welcome) = self.welcome.take_if(|_| is_obeyed) {
+            self.side.welcome = *welcome;
+        }
+        self.execute(actions).await;
     }
 
     async fn execute(&mut self, actions: Vec<Action>) {
@@ -124,8 +151,9 @@ impl Gatekeeper {
         }
     }
 
-    fn publish(&self) {
-        let (status, old) = (self.gate.status(), self.view.borrow().status);
+    fn publish(&mut self) {
+        let (new, old) = (self.gate.status(), self.view.borrow().status);
+        let status = if self.side.update(new) { new } else { old };
         let counters = self.respondent.sessions.counters();
         let sessions = counters.n_sessions.try_into().unwrap_or(u32::MAX);
         let report = Report {
@@ -139,7 +167,9 @@ impl Gatekeeper {
         let shown = |status: Status| Some((status.as_str(), status.directive?.side));
         let Some((state, side)) = shown(status).filter(|it| Some(*it) != shown(old)) else { return };
         if status.is_contradicted {
-            error!("the masters were restored from a backup; restart this proxy only if no cutover is missing from it");
+            error!(
+                "the masters were restored from a backup or replaced; restart this proxy only if they miss no cutover"
+            );
         } else if status.phase == Phase::Forwarding {
             info!(side = side.as_str(), server = self.respondent.servers.address(side), sessions, "{state}");
         } else if status.phase != old.phase {

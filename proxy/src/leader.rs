@@ -1,4 +1,4 @@
-//! The stream to the leader. Its loss changes nothing for the sessions, and once the proxy has been welcomed, no answer
+//! The stream to the leader. Its loss changes nothing for the sessions, and once the proxy serves clients, no answer
 //! of a master ends the process.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
@@ -27,6 +27,7 @@ use crate::{
     flags::Flags,
     gatekeeper::{Input, View},
     servers::Servers,
+    store::Store,
 };
 
 /// The longest wait for a master. The leader sends a directive every second.
@@ -35,6 +36,8 @@ const SILENCE: Duration = Duration::from_secs(3);
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(250));
 /// The pause after a refusal that only a person can fix.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
+/// How long clients wait for the masters at a start, before the proxy decides without them.
+const FIRST_ROUND: Duration = Duration::from_secs(1);
 /// A stream on which so many messages wait is given up.
 const OUTBOX: usize = 64;
 /// Limits the memory of [`Leader::logged`].
@@ -50,6 +53,8 @@ pub(crate) struct Leader {
     /// Sent if there is no `token_file`.
     bearer: Bearer,
     stream: Option<Stream>,
+    /// From now on, a refusal must not end the process.
+    is_serving: bool,
     /// The failures that were logged since the last welcome.
     logged: BTreeSet<String>,
 }
@@ -71,47 +76,78 @@ impl Leader {
             token_file,
             bearer,
             stream: None,
+            is_serving: false,
             logged: BTreeSet::new(),
         }
+    }
+
+    /// Tries each master once. `None`: no leader has answered.
+    ///
+    /// # Errors
+    /// As [`Self::attach`].
+    pub(crate) async fn try_attach(&mut self) -> Result<Option<Welcome>> {
+        let round = async {
+            for _ in 0..self.masters.len() {
+                if let Some(welcome) = self.try_next().await? {
+                    return Ok(Some(welcome));
+                }
+            }
+            anyhow::Ok(None)
+        };
+        timeout(FIRST_ROUND, round).await.unwrap_or(Ok(None))
     }
 
     /// Tries the masters until the leader welcomes this proxy.
     ///
     /// # Errors
-    /// Only before the first welcome: the refusal is permanent.
+    /// Only before the proxy serves clients: the refusal is permanent.
     pub(crate) async fn attach(&mut self) -> Result<Welcome> {
-        let (mut pauses, mut hint) = (REDIAL, None);
+        let mut pauses = REDIAL;
         loop {
-            let is_hinted = hint.is_some();
-            let addr = hint.take().unwrap_or_else(|| {
-                self.masters.rotate_left(1);
-                self.masters.last().cloned().unwrap_or_default()
-            });
-            let (reason, is_permanent) = match timeout(SILENCE, self.open(&addr)).await {
-                Ok(Ok((Down::Welcome(welcome), stream))) => {
-                    self.on_welcome(addr, &welcome, stream);
-                    return Ok(welcome);
-                }
-                Ok(Ok((Down::Rejected(it), _))) if !is_hinted && !["", &addr].contains(&it.leader_addr.as_str()) => {
-                    hint = Some(it.leader_addr);
-                    continue;
-                }
-                Ok(Ok((Down::Rejected(it), _))) => (it.message, it.permanent),
-                Ok(Err(error)) => match error.downcast_ref::<tonic::Status>() {
-                    Some(status) => (status.message().to_owned(), status.code() == tonic::Code::PermissionDenied),
-                    None => (format!("{error:#}"), false),
-                },
-                Ok(Ok((Down::Directive(_) | Down::Question(_), _))) | Err(_) => ("no answer".to_owned(), false),
-            };
-            if is_permanent && self.hello.cluster_id.is_empty() {
-                bail!("dm-master {addr} refuses this proxy: {reason}");
-            }
-            // A certificate error can contain the current time.
-            if self.logged.len() < MAX_LOGGED && self.logged.insert(reason.replace(char::is_numeric, "")) {
-                warn!(addr, reason, "waiting for dm-master");
+            if let Some(welcome) = self.try_next().await? {
+                return Ok(welcome);
             }
             sleep(pauses.after_failure()).await;
         }
+    }
+
+    /// Notes that the proxy serves by the welcome that a predecessor has stored.
+    pub(crate) fn resume(&mut self, welcome: &Welcome) {
+        self.masters.extend(welcome.master_addrs.iter().filter(|addr| !self.configured.contains(addr)).cloned());
+        self.is_serving = true;
+    }
+
+    /// Tries the next master, and the leader that it names.
+    async fn try_next(&mut self) -> Result<Option<Welcome>> {
+        self.masters.rotate_left(1);
+        let (mut addr, mut is_hinted) = (self.masters.last().cloned().unwrap_or_default(), false);
+        let (reason, is_permanent) = loop {
+            match timeout(SILENCE, self.open(&addr)).await {
+                Ok(Ok((Down::Welcome(welcome), stream))) => {
+                    self.on_welcome(addr, &welcome, stream);
+                    return Ok(Some(welcome));
+                }
+                Ok(Ok((Down::Rejected(it), _))) if !is_hinted && !["", &addr].contains(&it.leader_addr.as_str()) => {
+                    (addr, is_hinted) = (it.leader_addr, true);
+                }
+                Ok(Ok((Down::Rejected(it), _))) => break (it.message, it.permanent),
+                Ok(Err(error)) => match error.downcast_ref::<tonic::Status>() {
+                    Some(status) => {
+                        break (status.message().to_owned(), status.code() == tonic::Code::PermissionDenied);
+                    }
+                    None => break (format!("{error:#}"), false),
+                },
+                Ok(Ok((Down::Directive(_) | Down::Question(_), _))) | Err(_) => break ("no answer".to_owned(), false),
+            }
+        };
+        if is_permanent && !self.is_serving {
+            bail!("dm-master {addr} refuses this proxy: {reason}");
+        }
+        // A certificate error can contain the current time.
+        if self.logged.len() < MAX_LOGGED && self.logged.insert(reason.replace(char::is_numeric, "")) {
+            warn!(addr, reason, "waiting for dm-master");
+        }
+        Ok(None)
     }
 
     /// Passes on what every leader sends, and reports each change of `view`. Obeys no leader that has other `servers`.
@@ -130,38 +166,56 @@ impl Leader {
                 self.stream = None;
             }
             let welcomed = self.attach().await.and_then(|welcome| {
-                let new = Servers::decode(welcome)?;
+                let new = Servers::decode(welcome.clone())?;
                 for side in [Side::Source, Side::Target] {
                     let (old, new) = (servers.address(side), new.address(side));
                     ensure!(old == new, "the task's {} is {new} instead of {old}", side.as_str());
                 }
-                Ok(())
+                Ok(welcome)
             });
-            if let Err(error) = welcomed {
-                error!(error = format!("{error:#}"), "this proxy obeys the leader only after a restart");
-                self.stream = None;
-                sleep(REFUSAL_PAUSE).await;
+            match welcomed {
+                Ok(welcome) => drop(orders.send(Input::Welcome(Box::new(welcome))).await),
+                Err(error) => {
+                    error!(error = format!("{error:#}"), "this proxy obeys the leader only after a stop and a start");
+                    self.stream = None;
+                    sleep(REFUSAL_PAUSE).await;
+                }
             }
         }
     }
 
-    /// Detaches the proxy, which must have no listener and no session any more.
-    pub(crate) async fn leave(mut self) {
+    /// Detaches the proxy, which must have no listener and no session any more. Without a leader, the proxy stays a member
+    /// and keeps its stored side.
+    pub(crate) async fn leave(mut self, store: &Store) {
         let goodbye = async {
+            store.outlast_predecessor().await;
+            // The last leader comes first.
+            self.masters.rotate_right(1);
             loop {
+                // A stream may have ended unnoticed, so only a new welcome proves that there is a leader.
+                self.attach().await?;
+                // After the goodbye, the side can change without this proxy.
+                store.clear()?;
                 if let Some(mut stream) = self.stream.take()
                     && stream.outbox.send(Up::Goodbye(Goodbye {})).await.is_ok()
                     && stream.inbox.all(|it| it.is_ok_and(|it| !matches!(it.body, Some(Down::Rejected(_))))).await
                 {
-                    return;
+                    return anyhow::Ok(());
                 }
-                let _always_welcomed = self.attach().await;
             }
         };
-        if timeout(SILENCE, goodbye).await.is_err() {
+        if !matches!(timeout(SILENCE, goodbye).await, Ok(Ok(()))) {
             let name = &self.hello.name;
-            warn!("no leader has detached this proxy; run `dmctl offline-member --proxy --name {name}`");
+            warn!("this proxy is still a member; start it again, or run `dmctl offline-member --proxy --name {name}`");
         }
+    }
+
+    /// Ends the stream, and leaves the proxy in the route. No cutover passes it until a successor has attached.
+    pub(crate) fn stay(self) {
+        let name = &self.hello.name;
+        info!(
+            "this proxy stays a member; if it will not start again, run `dmctl offline-member --proxy --name {name}`"
+        );
     }
 
     async fn open(&self, addr: &str) -> Result<(Down, Stream)> {
@@ -190,7 +244,7 @@ impl Leader {
             welcome.master_addrs.iter().chain(&self.configured).filter(|it| **it != addr).collect();
         self.masters = others.into_iter().cloned().chain([addr]).collect();
         self.hello.cluster_id.clone_from(&welcome.cluster_id);
-        self.stream = Some(stream);
+        (self.stream, self.is_serving) = (Some(stream), true);
         self.logged.clear();
     }
 }

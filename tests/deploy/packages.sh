@@ -52,6 +52,8 @@ echo "$(sql 4000 'SELECT COUNT(*) FROM app.t') rows are equal after the upgrade"
 cmp dm-proxy.pid /run/dm-proxy.pid
 eventually says forwarding list-member --proxy
 dpkg --no-triggers --purge dm-proxy
+eventually says silent list-member --proxy
+dmctl offline-member --proxy --name "$(cat /proc/sys/kernel/hostname)" >/dev/null
 [[ $(dmctl list-member --proxy | tr -d ' \n') == *'"proxies":[]'* ]]
 
 for name in dm-master dm-worker; do

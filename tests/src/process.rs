@@ -66,6 +66,7 @@ impl Process {
         };
         let child = command
             .args(args)
+            .env("DM_PROXY_DATA_DIR", "proxy-data")
             .envs(env.iter().map(|(k, v)| (k, v)))
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)

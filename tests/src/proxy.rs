@@ -62,9 +62,17 @@ impl Proxy {
     /// The program cannot be started.
     pub fn restart(&mut self) -> Result<()> {
         self.process.kill()?;
+        self.replace().map(drop)
+    }
+
+    /// Starts another process with the same flags and log, and returns the previous one.
+    ///
+    /// # Errors
+    /// The program cannot be started.
+    pub fn replace(&mut self) -> Result<Process> {
         let folder = self.process.log.parent().context("the log is in no folder")?;
-        self.process = Process::start(folder, &self.process.name, &self.program, &self.args, &[])?;
-        Ok(())
+        let next = Process::start(folder, &self.process.name, &self.program, &self.args, &[])?;
+        Ok(std::mem::replace(&mut self.process, next))
     }
 
     /// Waits until the answer of the status port at `path` contains `text`.

@@ -214,7 +214,7 @@ impl Coded for Rejection {
             }
             Self::RouteDiffers { .. } => (
                 61900,
-                "Stop all proxies that `dmctl list-member --proxy` shows for the task, and then start them again.",
+                "Stop all proxies that `dmctl list-member --proxy` shows for the task with SIGINT, and then start them again.",
             ),
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {

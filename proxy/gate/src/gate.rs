@@ -38,7 +38,7 @@ pub struct Status {
     /// The newest directive that it obeys.
     pub directive: Option<Directive>,
     pub phase: Phase,
-    /// The masters were restored from a backup that may lack a cutover. It obeys them again after a restart.
+    /// The masters were restored from a backup, or replaced, and may lack a cutover. It obeys them again after a restart.
     pub is_contradicted: bool,
 }
 
@@ -53,6 +53,14 @@ impl Status {
         self.directive.is_some_and(|own| {
             own.revision >= directive.revision && Directive { revision: directive.revision, ..own } == *directive
         })
+    }
+
+    /// The first directive of a successor that reaches no master. `None`: a cutover may pass this proxy, so the successor
+    /// must serve nobody. A status may be reported only after this is on disk (ADR 116).
+    pub fn resumable(&self) -> Option<Directive> {
+        let directive = self.directive.filter(|_| matches!(self.phase, Phase::Forwarding | Phase::Holding))?;
+        // The successor attaches before it hears a leader, so each directive that it receives is newer than this one.
+        Some(Directive { revision: 0, order: Order::Forward, ..directive })
     }
 
     /// The word in the proxy's log and metrics.
@@ -79,15 +87,27 @@ impl Gate {
 
     /// Returns the actions in order. A directive that is late, or repeats the last order, causes none.
     pub fn on_directive(&mut self, new: Directive) -> Vec<Action> {
-        let Status { directive: old, phase, .. } = self.0;
+        let old = self.0.directive;
         if old.is_some_and(|old| (new.incarnation, new.revision) <= (old.incarnation, old.revision)) {
             return Vec::new();
         }
+        self.obey(new, old.is_some_and(|old| old.incarnation != new.incarnation))
+    }
+
+    /// As [`Gate::on_directive`], for another cluster than that of the last directive. Unless the gate is contradicted
+    /// afterwards, it belongs to that cluster.
+    pub fn on_foreign_directive(&mut self, new: Directive) -> Vec<Action> {
+        self.obey(new, self.0.directive.is_some())
+    }
+
+    /// `is_of_other_log`: `new` does not continue the log of the last directive.
+    fn obey(&mut self, new: Directive, is_of_other_log: bool) -> Vec<Action> {
+        let Status { directive: old, phase, .. } = self.0;
         let keeps_side = old.is_none_or(|old| old.side == new.side);
         let is_serving = matches!(phase, Phase::Forwarding | Phase::Holding);
-        // A backup knows nothing of what has happened since, so it can only confirm what the proxy does anyway.
+        // A backup or a new cluster does not know all that has happened, so it can only confirm what the proxy does anyway.
         let confirms = is_serving && keeps_side && matches!(new.order, Order::Forward | Order::Prepare(_));
-        self.0.is_contradicted = old.is_some_and(|old| old.incarnation != new.incarnation) && !confirms;
+        self.0.is_contradicted = is_of_other_log && !confirms;
         if self.0.is_contradicted {
             return Vec::new();
         }

@@ -70,3 +70,30 @@ fn a_restored_cluster_neither_changes_the_side_nor_ends_a_hold() {
     moved.on_directive(restored(Target));
     assert_eq!(moved.status().as_str(), "forwarding");
 }
+
+#[test]
+fn a_successor_resumes_only_while_no_hold_can_have_been_counted() {
+    assert_eq!(Gate::default().status().resumable(), None);
+    let (mut gate, mut successor) = (holding(), Gate::default());
+    assert_eq!(successor.on_directive(gate.status().resumable().unwrap()), [Action::Forward(Source)]);
+    assert_eq!(successor.on_directive(at(3, Source, Order::Hold(hold(1)))).last(), Some(&Action::Hold(hold(1))));
+    gate.on_held(hold(1));
+    assert_eq!(gate.status().resumable(), None);
+    gate.on_directive(at(3, Target, Order::Wait));
+    assert_eq!(gate.status().resumable(), None);
+    gate.on_directive(at(4, Target, Order::Forward));
+    assert_eq!(gate.status().resumable().map(|directive| directive.side), Some(Target));
+    gate.on_directive(at(5, Source, Order::Close));
+    assert_eq!(gate.status().resumable(), None);
+}
+
+#[test]
+fn a_new_cluster_is_obeyed_once_it_confirms_the_side() {
+    let mut gate = Gate::default();
+    gate.on_directive(at(900, Source, Order::Forward));
+    assert_eq!(gate.on_foreign_directive(at(950, Target, Order::Forward)), []);
+    assert!(gate.status().is_contradicted);
+    gate.on_foreign_directive(at(4, Source, Order::Forward));
+    assert!(!gate.status().is_contradicted);
+    assert_eq!(gate.on_directive(at(5, Source, Order::Hold(hold(1)))).last(), Some(&Action::Hold(hold(1))));
+}

@@ -89,4 +89,4 @@ mod ticket;
 pub use handle::{Handle, Held};
 pub use options::{Options, Recorder};
 pub use report::{Counters, Obstacle, Report};
-pub use service::Service;
+pub use service::{Service, refuse};

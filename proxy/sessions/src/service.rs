@@ -1,6 +1,6 @@
 //! The listener, and the life of a client connection from its login to its end. Each has one task.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::{
@@ -28,12 +28,19 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 pub struct Service {
     listener: TcpListener,
     shared: Arc<Shared>,
+    replaced: CancellationToken,
 }
 
 impl Service {
     pub fn new(listener: TcpListener, options: Options) -> (Self, Handle) {
         let shared = Arc::new(Shared::new(options));
-        (Self { listener, shared: shared.clone() }, Handle(shared))
+        (Self { listener, shared: shared.clone(), replaced: CancellationToken::new() }, Handle(shared))
+    }
+
+    /// Cancel this when another process accepts on the same socket. The service then accepts no more, and ends when
+    /// its sessions have.
+    pub fn replaced(&self) -> CancellationToken {
+        self.replaced.clone()
     }
 
     /// Serves until `drain`. Then it closes the listener, ends each session once it has no transaction, lock or
@@ -41,7 +48,7 @@ impl Service {
     // The box keeps the code of the sessions in this crate, which is optimised for speed.
     pub fn run(self, drain: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let Self { listener, shared } = self;
+            let Self { listener, shared, replaced } = self;
             let logins = Arc::new(Semaphore::new(MAX_LOGINS));
             let mut tasks = JoinSet::new();
             loop {
@@ -49,6 +56,7 @@ impl Service {
                 tokio::select! {
                     biased;
                     () = drain.cancelled() => break,
+                    () = replaced.cancelled() => break,
                     Some(result) = tasks.join_next() => log_panic(result),
                     (Ok(permit), accepted) = accept => match accepted {
                         Ok((socket, address)) => drop(tasks.spawn(serve(shared.clone(), socket, address, permit))),
@@ -60,11 +68,25 @@ impl Service {
                 }
             }
             drop(listener);
+            while let Some(Some(result)) = drain.run_until_cancelled(tasks.join_next()).await {
+                log_panic(result);
+            }
             shared.order(|registry| registry.is_draining = true);
             while let Some(result) = tasks.join_next().await {
                 log_panic(result);
             }
         })
+    }
+}
+
+/// Answers every client with an error that contains `reason`. For a proxy that knows no server yet.
+pub async fn refuse(listener: &TcpListener, reason: &str) -> Infallible {
+    loop {
+        match listener.accept().await {
+            // The packet fits into the socket's buffer, so no client can delay the others.
+            Ok((mut socket, _)) => drop(socket.write_all(&error_packet(0, reason)).await),
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
     }
 }
 

@@ -62,14 +62,19 @@ impl Shop {
         std::fs::write(folder.path().join("task.yaml"), task)?;
         std::fs::write(folder.path().join("source.yaml"), source_file)?;
         let shop = Self { cluster, source, target, folder };
-        shop.ok("operate-source create source.yaml").await?;
-        shop.ok("start-task task.yaml").await?;
+        shop.start_task().await?;
+        Ok(shop)
+    }
+
+    /// Creates the source and the task, and returns once the task replicates.
+    pub(crate) async fn start_task(&self) -> Result<()> {
+        self.ok("operate-source create source.yaml").await?;
+        self.ok("start-task task.yaml").await?;
         let replicates = || async {
-            let status = shop.ok("query-status shop").await?;
+            let status = self.ok("query-status shop").await?;
             Ok((status["sources"][0]["subTaskStatus"][0]["sync"]["synced"] == true).then_some(()))
         };
-        wait::until("replication", SOON, replicates).await?;
-        Ok(shop)
+        wait::until("replication", SOON, replicates).await
     }
 
     pub(crate) async fn proxy(&self, name: &str) -> Result<Proxy> {

@@ -1,4 +1,4 @@
-//! A proxy outlives its task and the masters, never guesses its side, and leaves only by a drain or an operator.
+//! A proxy outlives its task and the masters, never guesses its side, and leaves only by SIGINT or an operator.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, cluster::dmctl::run_program, wait};
@@ -31,10 +31,9 @@ async fn it_follows_the_leader_and_outlives_the_task_and_the_masters() -> Result
     application.finish(&[&shop.target]).await?;
 
     proxy.restart()?;
-    proxy.wait_for("/readyz", "not ready").await?;
-    let masters = async { shop.cluster.master_names().iter().try_for_each(|name| shop.cluster.start_master(name)) };
-    let (mut waiting, ()) = tokio::try_join!(connect(&proxy), masters)?;
-    ensure!(is_on(&mut waiting, &shop.target).await?);
+    proxy.wait_for("/readyz", "ok\n").await?;
+    ensure!(is_on(&mut connect(&proxy).await?, &shop.target).await?);
+    shop.cluster.master_names().iter().try_for_each(|name| shop.cluster.start_master(name))?;
     shop.wait_proxies(&["a forwarding target"]).await
 }
 
@@ -44,7 +43,7 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
     let mut proxy = shop.proxy("a").await?;
     let (mut busy, mut idle) = (connect(&proxy).await?, connect(&proxy).await?);
     busy.query_drop("BEGIN; INSERT INTO totals VALUES (1, 1)").await?;
-    proxy.process.signal(Signal::SIGTERM)?;
+    proxy.process.signal(Signal::SIGINT)?;
     proxy.wait_for("/readyz", "shutting down").await?;
     wait::until("a closed port", SOON, || async { Ok(TcpStream::connect(("127.0.0.1", proxy.port)).await.err()) })
         .await?;

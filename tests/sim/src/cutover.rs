@@ -58,8 +58,8 @@ pub enum Mutant {
     ReleaseAfterReport,
     /// A proxy obeys whichever directive has arrived last.
     ObeysDeposedLeader,
-    /// A restarted proxy forwards where its predecessor did, until it gets a directive.
-    RemembersSide,
+    /// A proxy reports a hold without deleting its stored side.
+    KeepsStoredSide,
     /// The report of an earlier hold counts.
     StaleReport,
     /// The first proxy's report counts for all.
@@ -102,6 +102,10 @@ pub struct Coverage {
     pub n_repeated_holds: usize,
     /// How often a proxy has moved its sessions.
     pub n_moves: usize,
+    /// Writes through a proxy that has restarted from its stored side, and has not heard a master since.
+    pub n_resumed_writes: u64,
+    /// Proxies that have restarted without masters and without a stored side.
+    pub n_refusing_restarts: usize,
     pub n_writes: u64,
 }
 

@@ -43,6 +43,7 @@ fn no_seed_breaks_an_invariant_of_the_cutover() {
 fn no_seed_breaks_an_invariant_of_the_proxies() {
     let coverage = run_seeds(Path::Proxies);
     assert!(![coverage.n_undos, coverage.n_repeated_holds, coverage.n_moves].contains(&0));
+    assert!(coverage.n_resumed_writes > 0 && coverage.n_refusing_restarts > 0, "{coverage:?}");
     has_every_method_of_rollback(&coverage);
 }
 
@@ -64,7 +65,7 @@ fn every_mutant_of_the_cutover_breaks_its_invariant() {
         (Mutant::NoFinalRepair, ExactlyOnce),
         (Mutant::ReleaseAfterReport, Unnoticed),
         (Mutant::ObeysDeposedLeader, Unnoticed),
-        (Mutant::RemembersSide, ProxiesAgree),
+        (Mutant::KeepsStoredSide, ProxiesAgree),
         (Mutant::StaleReport, Unnoticed),
         (Mutant::OneReportSuffices, Unnoticed),
         (Mutant::RemovesSilentProxy, Unnoticed),

@@ -81,7 +81,7 @@ impl Coded for ProxyProblem {
             Self::Silent { .. } => (61904, "Start it again. Remove it only if it is gone for good."),
             Self::SeveralSources | Self::Merged { .. } | Self::Renamed { .. } => (
                 61920,
-                "Point the application at the source again, and stop the proxies. Then move the traffic with `--switch-command`.",
+                "Point the application at the source again, and stop the proxies with SIGINT. Then move the traffic with `--switch-command`.",
             ),
             Self::Unblocked => (61921, "Omit `--block`. The sessions of the proxies do not notice the block."),
             Self::Exposed { .. } => (61930, "Protect the proxy's port with a firewall, or let it listen on loopback."),

@@ -4,6 +4,9 @@ args:
   - --task={{ $values.task }}
   - --listen=0.0.0.0:6033
   - --status-addr=:8273
+  - --data-dir=/var/lib/dm/proxy
+  # A deleted pod loses its stored side, and may never return.
+  - --leave-on-terminate
   - --master-addr={{ include "dm.masterAddresses" . }}
   {{- if $values.tokenSecret }}
   - --token-file=/etc/dm/token/token

@@ -41,7 +41,7 @@ pub enum Fault {
     StallWorker,
     /// All masters are down until long after the deadline. A DBA may lift the write block meanwhile.
     Blackout,
-    /// It starts again, perhaps under another name.
+    /// It starts again, perhaps under another name, or while it reaches no master.
     KillProxy,
     FreezeProxy,
     /// It is cut off from the masters, but reaches the servers.
@@ -140,7 +140,7 @@ async fn strike(fault: Fault, duration: Duration) {
             }
             Fault::IdleReader => world.servers[server].read_until = until,
             Fault::StallWorker => world.worker_stalled_until = until,
-            Fault::KillProxy => world.proxies[server].kill(until, world.mutant),
+            Fault::KillProxy => world.proxies[server].kill(until, &mut world.coverage),
             Fault::FreezeProxy => world.proxies[server].frozen_until = until,
             Fault::CutProxy => world.proxies[server].cut_until = until,
         }

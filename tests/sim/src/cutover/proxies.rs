@@ -10,7 +10,7 @@ use dm_state::{
 };
 
 use super::{
-    Mutant,
+    Coverage, Mutant,
     log::{self, Leader},
     world::{self, Direction, Invariant, World, one_in, source_id, up_to},
 };
@@ -26,6 +26,10 @@ pub(super) struct Host {
     /// A process under another name does not replace its predecessor.
     n_renames: usize,
     gate: Gate,
+    /// The side on its disk.
+    stored: Option<Directive>,
+    /// The process has received a directive.
+    has_attached: bool,
     /// Where the sessions are connected.
     side: Option<Side>,
     is_held: bool,
@@ -40,15 +44,23 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn kill(&mut self, restart_at: Duration, mutant: Option<Mutant>) {
+    /// The next process hears a master from `until` on. It starts either then, or at once and from its stored side.
+    pub(super) fn kill(&mut self, until: Duration, coverage: &mut Coverage) {
         *self = Self {
             n_kills: self.n_kills + 1,
             n_renames: self.n_renames + usize::from(one_in(3)),
-            side: self.side.filter(|_| mutant == Some(Mutant::RemembersSide)),
-            frozen_until: restart_at,
-            cut_until: self.cut_until,
+            stored: self.stored,
+            cut_until: self.cut_until.max(until),
             ..Self::default()
         };
+        if one_in(4) {
+            self.frozen_until = until;
+        } else if let Some(directive) = self.stored {
+            assert_eq!(self.gate.on_directive(directive), [Action::Forward(directive.side)]);
+            self.side = Some(directive.side);
+        } else {
+            coverage.n_refusing_restarts += 1;
+        }
     }
 
     pub(super) fn forwards_to(&self) -> Option<Side> {
@@ -79,12 +91,14 @@ pub(super) fn report(term: u64, proxy: &Proxy) -> Option<Status> {
     world::with(|world| world.proxies[host_of(world, proxy)?].reports.get(&term).copied())
 }
 
-/// The operator removes the processes that are dead.
+/// The operator removes the processes that are dead, once no successor depends on their membership.
 pub(super) async fn remove_dead(leader: &Leader) {
-    let mut dead: Vec<_> = leader.local(|state| state.routes().flat_map(|it| it.proxies.clone()).collect());
-    dead.retain(|it| world::with(|world| host_of(world, it).is_none()));
+    let members: Vec<_> = leader.local(|state| state.routes().flat_map(|it| it.proxies.clone()).collect());
+    let is_alive = |proxy: &&Proxy| world::with(|world| host_of(world, proxy).is_some());
+    let (alive, mut dead): (Vec<&Proxy>, Vec<&Proxy>) = members.iter().partition(is_alive);
+    dead.retain(|proxy| alive.iter().any(|successor| successor.address == proxy.address));
     if !dead.is_empty() && one_in(4) {
-        let instances = dead.into_iter().map(|it| it.instance_uuid).collect();
+        let instances = dead.into_iter().map(|it| it.instance_uuid.clone()).collect();
         let _failed = leader.propose(Command::DetachProxies(DetachProxies { instances })).await;
     }
 }
@@ -95,9 +109,8 @@ pub(super) async fn serve(leader: Leader, idx: usize) {
     let transmit = || world::transmit(move |world| world.proxies[idx].cut_until.max(world.proxies[idx].frozen_until));
     loop {
         transmit().await;
-        let (proxy, is_new, directions) = world::with(|world| {
-            (process(world, idx), world.proxies[idx].gate == Gate::default(), world.directions.clone())
-        });
+        let (proxy, is_new, directions) =
+            world::with(|world| (process(world, idx), !world.proxies[idx].has_attached, world.directions.clone()));
         let servers = leader.local(|state| {
             let existing = directions.iter().find(|it| state.task(&it.task).is_some());
             existing.or_else(|| directions.iter().find(|it| state.cutover_in_force(&it.task).is_some())).map(servers)
@@ -141,7 +154,11 @@ fn obey(world: &mut World, idx: usize, mut directive: Directive) -> Status {
     }
     let actions = gate.on_directive(directive);
     execute(world, idx, actions);
-    world.proxies[idx].gate.status()
+    let host = &mut world.proxies[idx];
+    let status = host.gate.status();
+    host.stored = status.resumable().or(host.stored.filter(|_| world.mutant == Some(Mutant::KeepsStoredSide)));
+    host.has_attached = true;
+    status
 }
 
 fn execute(world: &mut World, idx: usize, actions: Vec<Action>) {
@@ -204,5 +221,6 @@ fn write(world: &mut World, idx: usize) {
     }
     world.acknowledged[0] += 1;
     world.coverage.n_writes += 1;
+    world.coverage.n_resumed_writes += u64::from(!world.proxies[idx].has_attached);
     world.write(server, 0, world.acknowledged[0]);
 }
