@@ -39,6 +39,14 @@ const TIME_LIMITS: [&str; 2] = ["max_execution_time", "max_statement_time"];
 /// Variables that only a restart changes.
 const STATIC: [&str; 2] = ["ft_min_word_len", "innodb_ft_min_token_size"];
 
+/// Variables that TiDB shows and may accept, each with the only values by which it acts.
+const VALUES_OF_TIDB: [(&str, &[&str]); 4] = [
+    ("transaction_isolation", &["REPEATABLE-READ", "READ-COMMITTED"]),
+    ("lc_time_names", &["en_US"]),
+    ("sql_auto_is_null", &["OFF"]),
+    ("sql_safe_updates", &["OFF"]),
+];
+
 /// Modes that only refuse statements. The target may lack them.
 const REFUSING_MODES: [&str; 4] =
     ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
@@ -116,6 +124,7 @@ impl Settings {
         found.extend(self.connection_collation(target, usage));
         found.extend(self.server_collation(target, usage));
         found.extend(self.init_connect(target));
+        found.extend(target.optimistic_transactions());
         let equal = EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
         let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_way_back));
         // Some versions have both names of the isolation level.
@@ -159,6 +168,11 @@ impl Settings {
 
     fn variable(&self, target: &Self, name: &'static str) -> Option<SettingDifference> {
         let (own, other) = (self.value(name)?, target.variables.get(name)?);
+        let is_lacking = |(variable, values): &(&str, &[&str])| *variable == name && !values.contains(&own);
+        if target.product == Product::TiDb && VALUES_OF_TIDB.iter().any(is_lacking) {
+            let text = format!("`{name}` = {own} has no effect, even where TiDB accepts it");
+            return Some(SettingDifference { variable: name, values: None, text, assignment: None });
+        }
         let size = |value: &str| match value.parse::<f64>() {
             Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
             size => size.ok(),
@@ -172,6 +186,17 @@ impl Settings {
             values: None,
             text: format!("`{name}` is {other} instead of {own}"),
             assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
+        })
+    }
+
+    /// The default of clusters that were created before TiDB 3.0.8.
+    fn optimistic_transactions(&self) -> Option<SettingDifference> {
+        self.value("tidb_txn_mode").filter(|mode| mode.eq_ignore_ascii_case("optimistic") || mode.is_empty())?;
+        Some(SettingDifference {
+            variable: "tidb_txn_mode",
+            values: None,
+            text: "transactions are optimistic: COMMIT fails where the source would wait for a lock".to_owned(),
+            assignment: Some("tidb_txn_mode = 'pessimistic'".to_owned()),
         })
     }
 
@@ -316,6 +341,21 @@ mod tests {
             ("lower_case_table_names=1", "lower_case_table_names=0", "-"),
         ] {
             assert_eq!(fixes(&server(source), &server(target)), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_tidb_ignores_differs_even_if_tidb_shows_it() {
+        for (source, target, expected) in [
+            ("sql_safe_updates=ON", "sql_safe_updates=ON", "-"),
+            ("sql_safe_updates=ON", "sql_safe_updates=OFF", "-"),
+            ("sql_safe_updates=OFF", "sql_safe_updates=OFF tidb_txn_mode=pessimistic", ""),
+            ("tx_isolation=SERIALIZABLE", "transaction_isolation=SERIALIZABLE", "-"),
+            ("tx_isolation=READ-COMMITTED", "transaction_isolation=X", "transaction_isolation = 'READ-COMMITTED'"),
+            ("", "tidb_txn_mode=optimistic", "tidb_txn_mode = 'pessimistic'"),
+        ] {
+            let target = Settings { product: Product::TiDb, ..server(target) };
+            assert_eq!(fixes(&server(source), &target), expected, "{source}");
         }
     }
 

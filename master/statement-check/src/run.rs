@@ -10,18 +10,18 @@ use dm_cutover::{
 use dm_model::{Location, Product};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 use dm_statement::{
-    Analysis, PlainRead, Reason, Side,
-    verdict::{Example, Outcome, Statement, Tally, Target, Unchecked, answer::Evidence, uuid},
+    Analysis, Catalog as _, PlainRead, Reason, Side,
+    verdict::{Example, Outcome, Statement, Tally, Target, TiDb, Unchecked, answer::Evidence, uuid},
 };
 use dm_throttle::Limiter;
-use dm_workload::{Form, Workload};
+use dm_workload::{Demand, Form, Workload};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     catalog::Catalog,
     digests::is_own,
     session::TrialConnection,
-    trial::{Servers, Trial},
+    trial::{KNOWN_OF_TIDB, Servers, Trial},
 };
 
 /// Under writes, a difference must survive this many rounds. A value that flips at random between two states, which is
@@ -36,6 +36,7 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(3);
 const MAX_LAG: Duration = Duration::from_secs(30);
 /// The statements that can use a table without the word FROM.
 const WRITE_VERBS: [&str; 4] = ["INSERT", "UPDATE", "REPLACE", "CALL"];
+const TIDB_VARIABLES: &str = "SHOW GLOBAL VARIABLES LIKE 'tidb%'";
 
 pub(crate) struct Run<'a, S> {
     pub(crate) migration: &'a Migration,
@@ -72,11 +73,16 @@ impl<S: TaskStatus> Run<'_, S> {
         let collations = tables.iter().flat_map(|it| it.collations()).collect();
         let known: Vec<String> = target.query("SELECT collation_name FROM information_schema.collations").await?;
         let settings = checklist::session_differences(&mut self.server, &mut target, collations).await?;
+        let tidb = if target.facts().product() == Product::TiDb {
+            Some(TiDb::new(target.query::<(String, String)>(TIDB_VARIABLES).await?))
+        } else {
+            None
+        };
         let mut servers = Servers {
             source: TrialConnection::new(&source.config.from, Side::Source),
             target: TrialConnection::new(&migration.target, Side::Target),
             catalog: &catalog,
-            differences: &Target { settings, collations: known.into_iter().collect() },
+            differences: &Target { settings, collations: known.into_iter().collect(), tidb },
             limiter,
         };
         let deadline = self.deadline;
@@ -86,6 +92,11 @@ impl<S: TaskStatus> Run<'_, S> {
             if !servers.source.refused_settings.contains_key(sql) {
                 tally.add_cause(refusal.of_setting(sql));
             }
+        }
+        if let Some(tidb) = &servers.differences.tidb {
+            let of_task = trials.iter_mut().filter(|(_, analysis)| analysis.as_ref().is_some_and(uses_task));
+            of_task.for_each(|(trial, _)| trial.judge_clauses(tidb));
+            add_demands(workload, &catalog, tidb, tally);
         }
         add_outcomes(&trials, tally);
         add_sessions(&trials, tally);
@@ -217,6 +228,18 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
                 outcomes.push((outcome, Example { sql: trial.sample.sql.reveal().to_owned(), observation }));
             }
         }
+        let (database, text) = (kind.database.clone(), kind.pattern.clone());
+        tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
+    }
+}
+
+/// Adds the session settings that TiDB refuses or ignores. Only sessions with a default database of the task count, because
+/// DM's own sessions and those of backup tools have none.
+fn add_demands(workload: &Workload, catalog: &Catalog, tidb: &TiDb, tally: &mut Tally) {
+    for kind in workload.kinds().into_iter().filter(|kind| catalog.has_database(&kind.database)) {
+        let example = Example { sql: kind.pattern.clone(), observation: KNOWN_OF_TIDB.to_owned() };
+        let demands = kind.samples.first().map(Demand::of).unwrap_or_default();
+        let outcomes = demands.into_iter().map(|demand| (tidb.of_demand(demand), example.clone())).collect();
         let (database, text) = (kind.database.clone(), kind.pattern.clone());
         tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
     }

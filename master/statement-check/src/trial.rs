@@ -4,7 +4,7 @@ use dm_mysql::Result;
 use dm_statement::{
     Certainty, PlainRead, Preparable,
     verdict::{
-        Diagnosis, ErrorReply, Outcome, Target, Unchecked,
+        Diagnosis, ErrorReply, Outcome, Target, TiDb, Unchecked,
         answer::{Answer, Aspect, Comparison, Evidence},
         plan,
     },
@@ -18,6 +18,8 @@ use crate::{
 };
 
 const ROWS_EXAMINED: &str = "SHOW SESSION STATUS LIKE 'Handler_read%'";
+/// The observation of a finding that needs no trial.
+pub(crate) const KNOWN_OF_TIDB: &str = "this follows from the statement's text and TiDB's global variables";
 
 /// The sessions in both servers, and what is known about them.
 pub(crate) struct Servers<'a> {
@@ -48,6 +50,16 @@ impl<'a> Trial<'a> {
     /// Has no effect if the trial has an outcome.
     pub(crate) fn close(&mut self, outcome: impl Into<Outcome>) {
         self.outcome.get_or_insert((outcome.into(), String::new()));
+    }
+
+    /// Replaces an outcome without a finding if TiDB refuses or ignores a clause. It may have accepted the statement and
+    /// given an equal answer, or not have been asked.
+    pub(crate) fn judge_clauses(&mut self, tidb: &TiDb) {
+        let is_settled =
+            matches!(self.outcome, Some((Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _)));
+        if !is_settled && let Some(outcome) = tidb.of_statement(&self.kind.pattern) {
+            self.outcome = Some((outcome, KNOWN_OF_TIDB.to_owned()));
+        }
     }
 
     /// Closes the trial if the target refuses the statement.

@@ -1,6 +1,7 @@
 //! What broke real applications after a cutover is found before it, and the printed commands fix it.
 
 use anyhow::{Result, ensure};
+use mysql_async::prelude::Queryable;
 
 use crate::fixture::{Shop, expect};
 
@@ -56,8 +57,37 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
     let page = "SELECT SQL_CALC_FOUND_ROWS id FROM orders ORDER BY id LIMIT 0, 10";
     let report = shop.check(&[page, page, "SELECT id FROM posts WHERE MATCH (body) AGAINST ('alice')"]).await?;
     expect(&report, &["refuses SQL_CALC_FOUND_ROWS", "refuses MATCH"], &[])?;
+    let shared = "SELECT login FROM users WHERE id = 1 LOCK IN SHARE MODE";
+    let report = shop.check(&[shared, shared, "START TRANSACTION READ ONLY"]).await?;
+    expect(&report, &["refuses LOCK IN SHARE MODE", "refuses READ ONLY"], &[])?;
+
     shop.pair.target.execute_as_root(&["SET GLOBAL tidb_enable_noop_functions = ON"]).await?;
-    expect(&shop.check(&[page]).await?, &["FOUND_ROWS(): 900 in the source, 10 in the target"], &[])
+    expect(&shop.check(&[page]).await?, &["FOUND_ROWS(): 900 in the source, 10 in the target"], &[])?;
+    for (statement, finding) in [
+        // Both servers count 2.
+        ("SELECT SQL_CALC_FOUND_ROWS id FROM users ORDER BY id", "ignores SQL_CALC_FOUND_ROWS"),
+        ("SELECT * FROM users LIMIT 1 FOR UPDATE SKIP LOCKED", "SKIP LOCKED, so these statements lock no row"),
+        ("SET sql_safe_updates = 1", "ignores sql_safe_updates"),
+        ("START TRANSACTION READ ONLY", "ignores READ ONLY"),
+    ] {
+        expect(&shop.check(&[statement, "SELECT id FROM users"]).await?, &[finding], &[])?;
+    }
+
+    let report = shop.check(&[shared]).await?;
+    expect(&report, &["ignores LOCK IN SHARE MODE"], &[])?;
+    for sql in &report.findings[0].cause.commands {
+        shop.pair.target.execute_as_root(&[sql]).await?;
+    }
+    expect(&shop.check(&[shared]).await?, &[], &["locks, variables"])?;
+    let mut reader = shop.pair.target.root().await?;
+    reader.query_drop("BEGIN").await?;
+    reader.query_drop(shared.replace("users", "moved.users")).await?;
+    let mut writer = shop.pair.target.root().await?;
+    writer.query_drop("BEGIN").await?;
+    let locked = writer.query_drop("SELECT id FROM moved.users WHERE id = 1 FOR UPDATE NOWAIT").await;
+    ensure!(matches!(&locked, Err(mysql_async::Error::Server(error)) if error.code == 3572), "{locked:?}");
+    reader.query_drop("ROLLBACK").await?;
+    Ok(writer.query_drop("ROLLBACK").await?)
 }
 
 pub(crate) async fn uuid_has_become_text(shop: &Shop) -> Result<()> {

@@ -17,6 +17,7 @@ pub mod plan;
 mod report;
 mod table_pair;
 mod tally;
+mod tidb;
 mod unchecked;
 pub mod uuid;
 
@@ -25,5 +26,6 @@ pub use self::{
     report::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Verdict},
     table_pair::TablePair,
     tally::{Outcome, Tally},
+    tidb::TiDb,
     unchecked::Unchecked,
 };

@@ -15,6 +15,7 @@
 //! assert_eq!((kind.database.as_str(), kind.n_calls, kind.samples.len()), ("shop", 2, 2));
 //! ```
 
+mod demand;
 mod log;
 mod pattern;
 mod redaction;
@@ -26,6 +27,7 @@ mod tests;
 mod variables;
 mod workload;
 
+pub use demand::Demand;
 pub use log::LogReader;
 pub use sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
 pub use sampler::{Sampler, Shape};

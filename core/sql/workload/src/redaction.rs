@@ -2,11 +2,13 @@
 //!
 //! Too many statements can carry a secret to list them: `CHANGE MASTER`, `CREATE SERVER`, `CLONE`, and any of them inside
 //! `SET STATEMENT`, `PREPARE` or `EXECUTE IMMEDIATE`. So the rule is an allow-list. Only queries and DML are ever sent to a
-//! server, and only they keep their text. Of every other statement, just enough remains to name it in a report.
+//! server, and only they keep their text. Of every other statement, just enough remains to name it in a report,
+//! or the constant text of its [`Demand`]s.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind, lex, unquote_name};
 
+use crate::demand::Demand;
 use crate::pattern::Pattern;
 use crate::sample::{Form, Sample, Sql};
 
@@ -45,6 +47,10 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
     let is_data = statement.is_data();
     if is_data && is_complete && !database.eq_ignore_ascii_case(ACCOUNTS_DATABASE) && !statement.handles_secrets() {
         return sample;
+    }
+    let demands = Vec::from_iter(Demand::of(&sample).into_iter().map(Demand::sql));
+    if !demands.is_empty() {
+        return Sample { sql: Sql::new(demands.join("; ")), form: sample.form.max(Form::Digest), ..sample };
     }
     // The session's `sql_mode` may be unknown, and with it whether a quote after a backslash ends a string. The
     // contents of a later string could then pass for words, which a pattern keeps.

@@ -52,7 +52,7 @@ pub struct Kind {
 impl Workload {
     /// Adds `n_calls` calls of the kind that `sample` belongs to. A sample that is too long, or that was not valid
     /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. Of any other
-    /// statement, only the first two words and the qualified names are kept.
+    /// statement, only the first two words and the qualified names are kept, or its [`Demand`](crate::Demand)s.
     pub fn record(&mut self, database: &str, sample: Sample, n_calls: u64) {
         let own_variables = sample.settings.own_variables();
         self.add(database, sample, n_calls, own_variables);

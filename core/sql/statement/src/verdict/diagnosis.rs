@@ -8,19 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::table::{Column, DataType, of_collation, print, standard_name};
 
 use crate::verdict::{
-    Cause, Effect, Outcome, TablePair, Unchecked,
+    Cause, Effect, Outcome, TablePair, TiDb, Unchecked,
     answer::{Aspect, Difference},
     table_pair::ColumnPair,
+    tidb::NOT_SUPPORTED,
 };
-
-const COUNT_SEPARATELY: &str = "Remove SQL_CALC_FOUND_ROWS, and count with a separate SELECT COUNT(*); in WordPress, with \
-    the filter `query`. tidb_enable_noop_functions is no fix: it makes the count wrong.";
 
 /// The errors for syntax or functions that a server lacks.
 const UNSUPPORTED: [u16; 6] = [1064, 1105, 1191, 1214, 1235, 8108];
 /// Features that some targets lack: the keyword, the name, and the fix.
-const FEATURES: [(&str, &str, &str); 4] = [
-    ("sql_calc_found_rows", "SQL_CALC_FOUND_ROWS", COUNT_SEPARATELY),
+const FEATURES: [(&str, &str, &str); 3] = [
     (
         "against",
         "MATCH … AGAINST",
@@ -43,6 +40,8 @@ pub struct Target {
     /// The global variables that differ, each with the statement that aligns it, if there is one.
     pub settings: BTreeMap<&'static str, Option<String>>,
     pub collations: BTreeSet<String>,
+    /// `None` for other products.
+    pub tidb: Option<TiDb>,
 }
 
 /// The circumstances of one statement.
@@ -113,7 +112,8 @@ impl Diagnosis<'_> {
     fn likely_cause(&self, difference: &Difference) -> Option<Cause> {
         let cause = |text: &str, fix| Cause::new(Effect::DifferentAnswer, text, fix);
         if difference.aspect == Aspect::FoundRows {
-            return Some(cause("The target ignores SQL_CALC_FOUND_ROWS, so FOUND_ROWS() is wrong", COUNT_SEPARATELY));
+            let Outcome::Ignored(known) = self.target.tidb.as_ref()?.of_statement(self.text)? else { return None };
+            return Some(known);
         }
         if difference.aspect == Aspect::ColumnCount {
             return Some(cause("The tables have different columns in the target", "Name the columns instead of `*`."));
@@ -145,6 +145,11 @@ impl Diagnosis<'_> {
 
     fn of_error(&self, number: u16) -> Cause {
         let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {number})"), fix);
+        if let Some(tidb) = self.target.tidb.as_ref().filter(|_| number == NOT_SUPPORTED)
+            && let Some(Outcome::Found(known)) = tidb.of_statement(self.text)
+        {
+            return known;
+        }
         if let Some((_, name, fix)) =
             FEATURES.iter().find(|it| UNSUPPORTED.contains(&number) && self.names.contains(it.0))
         {
@@ -154,10 +159,14 @@ impl Diagnosis<'_> {
             1055 | 1140 | 3029 | 3065 | 8123 => {
                 let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. \
                     If the application sets its own sql_mode, only a general log shows that.";
-                self.aligning(
-                    "sql_mode",
-                    cause("The target refuses columns that are neither grouped nor aggregated", fix),
-                )
+                let cause = cause("The target refuses columns that are neither grouped nor aggregated", fix);
+                let cause = self.aligning("sql_mode", cause);
+                // If aligning keeps the mode, the source has it too, and knows that the columns depend on grouped ones.
+                let keeps_mode = cause.commands.iter().all(|sql| sql.contains("ONLY_FULL_GROUP_BY"));
+                match &self.target.tidb {
+                    Some(tidb) if keeps_mode => tidb.with_new_group_by_check(cause),
+                    Some(_) | None => cause,
+                }
             }
             1267 | 1270 | 1271 => {
                 let collation = self.tables.iter().find_map(|it| it.target.collation.as_deref());

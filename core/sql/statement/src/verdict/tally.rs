@@ -16,6 +16,8 @@ pub enum Outcome {
     /// Both servers gave the same answer.
     Equal,
     Found(Cause),
+    /// The target is known to accept the statement without acting on all of it. No answer was compared.
+    Ignored(Cause),
     Unchecked(Unchecked),
 }
 
@@ -53,6 +55,9 @@ impl Tally {
                 Outcome::Equal => is_compared = true,
                 Outcome::Found(cause) => {
                     is_compared |= cause.effect == Effect::DifferentAnswer;
+                    causes.entry(cause).or_insert(example);
+                }
+                Outcome::Ignored(cause) => {
                     causes.entry(cause).or_insert(example);
                 }
                 Outcome::Unchecked(reason) => gap = gap.or(Some((reason, example))),
