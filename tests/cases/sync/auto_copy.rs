@@ -146,6 +146,42 @@ async fn an_upgrade_into_tidb_survives_crashes() -> Result<()> {
     Box::pin(upgrade(Version::MARIADB_10_11, Version::TIDB, &FOR_TIDB, &CRASHES)).await
 }
 
+/// Roundcube's step 2020020101 drops the foreign keys, converts every table, and adds the keys again. The parent `a` is the
+/// first table to be due.
+async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
+    let (bench, children) = (start(Version::MARIADB_10_11, target).await?, ["b", "c", "d"]);
+    let for_children =
+        |clause: &str| children.map(|child| format!("ALTER TABLE {child} {}", clause.replace('#', child)));
+    let add_keys = for_children("ADD CONSTRAINT to_a_# FOREIGN KEY (v) REFERENCES a (v) ON DELETE CASCADE").join("; ");
+    script(&bench.source, &format!("ALTER TABLE a ADD UNIQUE one (v); DELETE FROM d; {add_keys}")).await?;
+    let run = bench.begin().await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+
+    let (drop_keys, alters) = (for_children("DROP FOREIGN KEY to_a_#").join("; "), for_children(alter).join("; "));
+    script(&bench.source, &format!("{drop_keys}; ALTER TABLE a {alter}; {alters}; {add_keys}")).await?;
+    let run = bench.begin().await?;
+    let end = bench.source_end().await?.position;
+    run.until("the end", |view| view.synced.position >= end && view.detached.is_empty()).await?;
+    script(&bench.source, "DELETE FROM a WHERE v = 1").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    let events = translations(&run);
+    let n_copies = |table| events.matches(&format!("`{table}`: the automatic copy is complete")).count();
+    ensure!(["a", "b", "c", "d", "e"].map(n_copies) == [1, 1, 1, 1, 0], "{events}");
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_copies_each_table_once() -> Result<()> {
+    Box::pin(each_table_is_copied_once(Version::MARIADB_10_11, RANDOM_KEY)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
+async fn an_upgrade_into_tidb_copies_each_table_once() -> Result<()> {
+    Box::pin(each_table_is_copied_once(Version::TIDB, FOR_TIDB[0])).await
+}
+
 async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     let mut bench = start(Version::MARIADB_10_11, target).await?;
     bench.instance = "filter-rules: [f]".to_owned();

@@ -44,6 +44,9 @@ use crate::{
 #[derive(Debug)]
 pub struct CopyOrder {
     pub tables: Vec<DueTable>,
+    /// Other tables that wait for an automatic copy. They skip their DDL, so only the source shows whether they have got
+    /// a foreign key to one of `tables`.
+    pub waiting: Vec<TableName>,
     /// The tables that the source is known to have, and the former ones whose rows may still be in the target.
     pub known: BTreeSet<TableName>,
     pub n_failures: u32,

@@ -19,6 +19,7 @@ mod rounds;
 mod running;
 mod suspended_tables;
 mod suspension;
+mod upgrade;
 mod view;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -54,6 +55,7 @@ use self::{
     long_ddls::LongDdls,
     rounds::Rounds,
     running::RunningStreams,
+    upgrade::UpgradeWait,
 };
 use crate::{
     config,
@@ -84,6 +86,8 @@ pub(super) struct Streams {
     rounds: Rounds,
     /// The running preparation of a `table copy`.
     copy: Option<RunningCopy>,
+    /// Present while automatic copies wait for the rest of an application's upgrade.
+    upgrade: Option<UpgradeWait>,
     /// The running *check*: a comparison with the source, after an ALTER for which the target computed row values.
     check: Option<RunningCheck>,
     /// The validator's requests to pause the main stream while it repairs rows.
@@ -146,6 +150,7 @@ impl Streams {
             begin.table_defs.extend(learned);
         }
         let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, unfinished, .. } = begin;
+        let upgrade = detached.iter().any(TableStream::is_to_recreate).then(|| UpgradeWait::begin(&ownership.source));
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
         Ok(Self {
             stop: stop.clone(),
@@ -165,6 +170,7 @@ impl Streams {
             ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
             rounds: Rounds::new(&ownership, copier, unfinished.clone()),
             copy: None,
+            upgrade,
             check: None,
             first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished }),
             running: RunningStreams::new(),

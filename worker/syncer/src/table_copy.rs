@@ -112,6 +112,7 @@ impl CopyJob {
                 shards.push((table.clone(), now));
             }
         }
+        missing.extend(Box::pin(self.waiting_children(&fk_group)).await?);
         if !missing.is_empty() {
             return Ok(CopyEnd::NeedsTables(missing));
         }

@@ -15,7 +15,7 @@ use crate::{
         Error, LongDdl, Reached,
         testbed::{Shape, config, table_def},
     },
-    table_stream::{ShardDdl, TargetRows},
+    table_stream::{AutoCopy, ShardDdl, TargetRows},
 };
 
 const NOW: UnixMillis = UnixMillis(1_000);
@@ -148,6 +148,24 @@ fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
     assert_eq!(core.copy_planner().copy_step(Some(&[name("a")]), NOW), None);
     assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(fk_group)));
+}
+
+#[test]
+fn automatic_copies_wait_during_an_upgrade_and_then_know_of_each_other() {
+    let automatic = |table| {
+        let mut row = row(table, TableState::Ready, &[]);
+        row.mark_for(Some(AutoCopy::default()));
+        row
+    };
+    let mut core = coordinator(vec![automatic("a"), automatic("b")]);
+    assert_eq!(core.copy_planner().during_upgrade().copy_step(None, NOW), None);
+    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(vec![name("a")])));
+    assert_eq!(core.copy_planner().copy_order(&[name("a")]).unwrap().waiting, [name("b")]);
+
+    // An operator's copy neither waits nor takes automatic ones along.
+    core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("c", TO_COPY, &[])] });
+    assert_eq!(core.copy_planner().during_upgrade().copy_step(None, NOW), Some(CopyStep::Start(vec![name("c")])));
+    assert!(core.copy_planner().copy_order(&[name("c")]).unwrap().waiting.is_empty());
 }
 
 #[test]

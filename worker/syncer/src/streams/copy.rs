@@ -118,8 +118,11 @@ impl Streams {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
-        match self.core.copy_planner().copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall())
-        {
+        let main = self.running.main().map(|main| &main.status);
+        self.upgrade.take_if(|upgrade| upgrade.is_over(main));
+        let planner = self.core.copy_planner();
+        let planner = if self.upgrade.is_some() { planner.during_upgrade() } else { planner };
+        match planner.copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall()) {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             // The rest of the foreign-key group has to be copied from the same snapshot.
             Some(CopyStep::Mark(tables)) => {

@@ -12,7 +12,7 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Error, Method, TableSurvey, TargetKind},
+    table_copy::{DueTable, EmptyTarget, Error, Method, TableSurvey, TargetKind, parents},
     table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
@@ -83,6 +83,19 @@ impl CopyJob {
         }
         let _closed = conn.disconnect().await;
         Ok(plans)
+    }
+
+    /// The waiting tables that refer to `fk_group` in the source. If they were copied later, the group would be copied
+    /// again with them.
+    pub(super) async fn waiting_children(&self, fk_group: &[TableName]) -> Result<Vec<TableName>, EarlyEnd> {
+        let (mut source, mut children) = (TableDefReader::new(self.ownership.source.connector.clone()), Vec::new());
+        for table in &self.order.waiting {
+            let Some(now) = source.read(table).await? else { continue };
+            if parents(&self.config, table, &now, TargetKind::Own).iter().any(|parent| fk_group.contains(parent)) {
+                children.push(table.clone());
+            }
+        }
+        Ok(children)
     }
 
     async fn source_tables(&self) -> Result<BTreeSet<TableName>, EarlyEnd> {

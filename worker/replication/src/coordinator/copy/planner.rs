@@ -27,16 +27,23 @@ use crate::{
 #[derive(Debug)]
 pub struct CopyPlanner<'a> {
     coordinator: &'a Coordinator,
+    defers_automatic_copies: bool,
 }
 
 impl Coordinator {
     /// Decides which tables are copied next, and how a table continues without its copy.
     pub fn copy_planner(&self) -> CopyPlanner<'_> {
-        CopyPlanner { coordinator: self }
+        CopyPlanner { coordinator: self, defers_automatic_copies: false }
     }
 }
 
 impl<'a> CopyPlanner<'a> {
+    /// A planner for which no automatic copy is due, because the binlog may hold more DDL of the same upgrade.
+    #[must_use]
+    pub fn during_upgrade(self) -> Self {
+        Self { defers_automatic_copies: true, ..self }
+    }
+
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // The target may hold stale rows from a time when the table was part of the task. A stored definition shows
@@ -197,6 +204,7 @@ impl<'a> CopyPlanner<'a> {
     fn due_fk_group(&self, now: UnixMillis) -> Option<Vec<TableName>> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.coordinator.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
+        let rows = rows.filter(|row| !(self.defers_automatic_copies && row.is_to_recreate()));
         let due = rows.map(|row| &row.table).filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
         // Tables that wait for a schema come last; the others go by the end of their backoff (`wait.1`).
         let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
@@ -255,7 +263,8 @@ impl<'a> CopyPlanner<'a> {
             .chain(self.coordinator.rows.keys())
             .filter(|it| !self.is_tool_table(it) && !is_schema(it));
         let known = known.cloned().collect();
-        let mut order = CopyOrder { tables: Vec::new(), known, n_failures: 0, n_refusals: 0 };
+        let waiting = self.waiting_beside(fk_group);
+        let mut order = CopyOrder { tables: Vec::new(), waiting, known, n_failures: 0, n_refusals: 0 };
         for row in fk_group.iter().filter_map(|table| self.coordinator.rows.get(table)) {
             if row.reason.is_paused {
                 return Err(Error::NotNow(format!(
@@ -285,6 +294,20 @@ impl<'a> CopyPlanner<'a> {
             });
         }
         Ok(order)
+    }
+
+    /// If the group is copied automatically, the other tables whose automatic copy could begin now.
+    fn waiting_beside(&self, fk_group: &[TableName]) -> Vec<TableName> {
+        let can_begin = |row: &&TableStream| {
+            row.is_to_recreate()
+                && !row.reason.is_paused
+                && self.coordinator.target_of(&row.table).is_some()
+                && self.coordinator.copies.get(&row.table).is_none_or(|attempts| !attempts.needs_operator())
+                && self.schema_before_copy(std::slice::from_ref(&row.table)).is_none()
+        };
+        let tables = self.coordinator.rows().filter(can_begin).map(|row| row.table.clone());
+        let (members, others): (Vec<TableName>, Vec<TableName>) = tables.partition(|table| fk_group.contains(table));
+        if members.is_empty() { Vec::new() } else { others }
     }
 
     fn children_of(&self, parent: &TableName) -> Vec<(TableName, Vec<String>)> {
