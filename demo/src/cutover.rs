@@ -1,6 +1,8 @@
 //! The last step: a cutover through dm-proxy under writes. It moves [`tickets`], because the proxy does not rewrite
 //! statements, which the merged shards would need.
 
+mod tidb;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -18,8 +20,13 @@ const TASK_YAML: &str = include_str!("../../deploy/demo/tickets.yaml");
 /// The `name` in tickets.yaml.
 const TASK: &str = "tickets";
 const LIMIT: Duration = Duration::from_secs(300);
+/// These are for unoptimised programs on a busy machine. They do not lengthen the pause.
+const LIMITS: [&str; 3] = ["--max-hold=10s", "--max-downtime=2m", "--timeout=4m"];
 
 pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Experience> {
+    if env.target().version() == Version::TIDB {
+        return Box::pin(tidb::run(env, console)).await;
+    }
     console.step("Move a running application to the target, through dm-proxy");
     console.status("migrating a second database");
     replicate(env).await?;
@@ -30,16 +37,22 @@ pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
          It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."
     ));
     console.status("dmctl cutover checks both servers, and moves the connections");
-    cut_over(env).await?;
+    dmctl(env, &[&["cutover", TASK][..], &LIMITS].concat()).await?;
     console.line("`dmctl cutover tickets` has locked the application out of the source, and moved its connections.");
     console.status("looking for every sold ticket in the target");
     application.finish(env.target()).await
 }
 
 async fn replicate(env: &Environment) -> Result<()> {
-    tickets::install(env.source(&SHOPS[0])?, env.target()).await?;
-    let (dmctl, file) = (env.dmctl()?, env.write_config("tickets.yaml", TASK_YAML, env.target())?);
-    dmctl.ok(&["start-task", &file]).await.context("start the second task")?;
+    tickets::install(env.source(&SHOPS[0])?).await?;
+    env.target().execute_as_root(&tickets::ACCOUNT).await?;
+    let file = env.write_config("tickets.yaml", TASK_YAML, env.target())?;
+    env.dmctl()?.ok(&["start-task", &file]).await.context("start the second task")?;
+    wait_until_synced(env).await
+}
+
+async fn wait_until_synced(env: &Environment) -> Result<()> {
+    let dmctl = env.dmctl()?;
     wait::until("the second task to replicate", LIMIT, || async {
         let status = dmctl.status(TASK).await?;
         ensure!(status.subtasks().any(|subtask| subtask.sync().is_some_and(|sync| sync.synced)), "{status:?}");
@@ -48,19 +61,15 @@ async fn replicate(env: &Environment) -> Result<()> {
     .await
 }
 
-/// The limits are for unoptimised programs on a busy machine. They do not lengthen the pause.
-async fn cut_over(env: &mut Environment) -> Result<()> {
+/// Runs a command that may take longer than the test kit allows.
+async fn dmctl(env: &mut Environment, words: &[&str]) -> Result<()> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
     dmctl.arg(format!("--master-addr={}", env.cluster()?.master_addrs().join(",")));
-    let mut words = vec!["cutover", TASK, "--max-hold=10s", "--max-downtime=2m", "--timeout=4m"];
-    if env.target().version() == Version::TIDB {
-        // TiDB has no binlog, and its default `sql_mode` is not MariaDB's.
-        words.extend(["--no-reverse", "--accept-items=settings"]);
-    }
-    dmctl.args(env.dmctl()?.with_finding_ids(&words).await?);
+    dmctl.args(env.dmctl()?.with_finding_ids(words).await?);
     let ended = dmctl.current_dir(env.folder()).kill_on_drop(true).output();
-    let output = timeout(LIMIT, ended).await.context("wait for the cutover")??;
+    let command = words.join(" ");
+    let output = timeout(LIMIT, ended).await.with_context(|| format!("wait for `{command}`"))??;
     let printed = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "the cutover has failed:\n{}", String::from_utf8_lossy(&printed));
+    ensure!(output.status.success(), "`{command}` has failed:\n{}", String::from_utf8_lossy(&printed));
     Ok(())
 }

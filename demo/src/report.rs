@@ -43,7 +43,7 @@ impl Report {
         } else if !self.moved.errors.is_empty() {
             Some("the application got errors during its cutover")
         } else if self.moved.sold != self.moved.stored {
-            Some("the tickets in the target are not those that the application has sold")
+            Some("the stored tickets are not those that the application has sold")
         } else {
             None
         }
@@ -66,11 +66,12 @@ impl fmt::Display for Report {
             None => {}
         }
         let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
-        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server:")?;
+        let (way_back, primary) = if moved.is_rolled_back { (", and back", "source") } else { ("", "target") };
+        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server{way_back}:")?;
         writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
         moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;
         writeln!(f, "  Longest pause   {} ms", moved.longest_pause.as_millis())?;
-        writeln!(f, "  Transactions    {n_sold} committed, {n_stored} in the target")?;
+        writeln!(f, "  Transactions    {n_sold} committed, {n_stored} in the {primary}")?;
         match self.failure() {
             None => write!(f, "\nPASSED: every row has arrived, and the application saw no error."),
             Some(reason) => write!(f, "\nFAILED: {reason}."),

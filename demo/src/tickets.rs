@@ -14,6 +14,8 @@ use tokio::{
 };
 
 pub(crate) const N_CLIENTS: u32 = 10;
+pub(crate) const ACCOUNT: [&str; 2] =
+    ["CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON tickets.* TO app"];
 /// Each client's time between two sales. The clients take turns, so one of them meets a pause within 20 ms.
 const PACE: Duration = Duration::from_millis(200);
 /// How many tickets each client sells after [`Application::finish`] was called.
@@ -31,8 +33,10 @@ pub struct Experience {
     pub longest_pause: Duration,
     /// The acknowledged sales, sorted.
     pub sold: Vec<Ticket>,
-    /// The target's rows, sorted.
+    /// The rows of the server that is the primary in the end, sorted.
     pub stored: Vec<Ticket>,
+    /// A rollback has followed the cutover, so that server is the source.
+    pub is_rolled_back: bool,
 }
 
 pub(crate) struct Application {
@@ -40,16 +44,14 @@ pub(crate) struct Application {
     is_finishing: watch::Sender<bool>,
 }
 
-/// Creates the table in the source, and the application's account on both servers.
-pub(crate) async fn install(source: &Server, target: &Server) -> Result<()> {
+/// Creates the table and the application's account.
+pub(crate) async fn install(source: &Server) -> Result<()> {
     let schema = [
         "CREATE DATABASE tickets CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
         "CREATE TABLE tickets.sold (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT NOT NULL, price INT NOT NULL)",
     ];
     source.execute(&schema).await?;
-    let account = ["CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON tickets.* TO app"];
-    source.execute_as_root(&account).await?;
-    target.execute_as_root(&account).await
+    source.execute_as_root(&ACCOUNT).await
 }
 
 impl Application {
@@ -66,8 +68,8 @@ impl Application {
         Ok(Self { clients, is_finishing })
     }
 
-    /// Stops the clients after [`N_LAST_SALES`], and reads the target's tickets.
-    pub(crate) async fn finish(self, target: &Server) -> Result<Experience> {
+    /// Stops the clients after [`N_LAST_SALES`], and reads the primary's tickets.
+    pub(crate) async fn finish(self, primary: &Server) -> Result<Experience> {
         self.is_finishing.send_replace(true);
         let mut all = Experience::default();
         for seen in timeout(FINISH_LIMIT, self.clients.join_all()).await.context("wait for the last sales")? {
@@ -76,7 +78,7 @@ impl Application {
             all.longest_pause = all.longest_pause.max(seen.longest_pause);
         }
         all.sold.sort_unstable();
-        all.stored = target.connect().await?.query("SELECT id, client FROM tickets.sold ORDER BY id").await?;
+        all.stored = primary.connect().await?.query("SELECT id, client FROM tickets.sold ORDER BY id").await?;
         Ok(all)
     }
 }

@@ -13,6 +13,12 @@ fn the_demo_ends_well() {
 fn the_demo_ends_well_in_tidb() {
     let said = passes(&["--target", "tidb", "--rows", "3000"]);
     assert!(!said.contains("The binlogs prove"), "{said}");
+    for command in
+        ["1. `dmctl migrate", "2. `dmctl prepare", "3. `dmctl mirror", "4. `dmctl cutover", "5. `dmctl rollback"]
+    {
+        assert!(said.contains(command), "{command}: {said}");
+    }
+    assert!(said.contains("to another server, and back:"), "{said}");
 }
 
 #[test]
