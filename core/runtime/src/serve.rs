@@ -82,6 +82,10 @@ pub async fn listen_if_set(addr: Option<&str>) -> Result<Option<TcpListener>, Li
 /// Names a file that dm-master creates once it has bound its ports. Until then, another user's process may be listening
 /// on them, so a parent must not send secrets.
 pub const READY_FILE_ENV: &str = "DM_READY_FILE";
+/// Names an address on which dm-master serves only proxies. `dmctl migrate` sets it for its master.
+pub const PROXY_PORT_ADDR_ENV: &str = "DM_PROXY_PORT_ADDR";
+/// Names the PEM file with that port's certificate and key.
+pub const PROXY_PORT_CERT_ENV: &str = "DM_PROXY_PORT_CERT";
 
 /// `/status` and `/metrics`, which both kinds of servers have.
 pub fn status_routes(metrics: Metrics) -> Router {

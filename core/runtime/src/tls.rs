@@ -4,9 +4,12 @@
 //! restricts which clients a server accepts. When a connection begins, the files are checked for changes, at most once
 //! a second. So renewed certificates take effect without a restart, and open connections keep theirs. If new files
 //! cannot be used, the old ones stay in use, and this is logged once. There is never a fallback to plain text.
+//!
+//! Without an authority, a client can pin the server's certificate by its [`Fingerprint`].
 
 mod client_name;
 mod files;
+mod pinned;
 mod server_name;
 
 use std::{
@@ -23,6 +26,7 @@ use tracing::{info, warn};
 pub use client_name::common_name;
 use files::{FileVersions, Loaded};
 pub use files::{PemFiles, TlsError};
+pub use pinned::Fingerprint;
 
 /// The files are checked at most once in this time.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -42,13 +46,15 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Inner {
-    files: PemFiles,
+    /// `None` for a pinned certificate, which is never renewed.
+    files: Option<PemFiles>,
     state: Mutex<TlsState>,
 }
 
 #[derive(Debug)]
 struct TlsState {
-    server: Arc<ServerConfig>,
+    /// `None` in a process that has no certificate.
+    server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
     /// The state of the files when they were last read, whether they could be used or not.
     stamp: FileVersions,
@@ -63,12 +69,30 @@ impl Tls {
     pub fn load(files: PemFiles) -> Result<Self, TlsError> {
         let stamp = files.stamp();
         let Loaded { server, client } = files.load()?;
-        let state = TlsState { server, client, stamp, looked: Instant::now() };
-        Ok(Self {
-            inner: Arc::new(Inner { files, state: Mutex::new(state) }),
-            verifies_clients: true,
-            server_name: None,
-        })
+        Ok(Self::new(Some(files), TlsState { server: Some(server), client, stamp, looked: Instant::now() }))
+    }
+
+    /// For a port whose clients pin its certificate, and present none. The PEM file has the certificate and its key.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn pinned_server(path: &str) -> Result<Self, TlsError> {
+        let server = Arc::new(pinned::server(path)?);
+        Ok(Self::pinned(Some(server), Fingerprint::of_file(path)?))
+    }
+
+    /// For dialling a [`Self::pinned_server`], whatever its address is.
+    pub fn pinned_client(fingerprint: Fingerprint) -> Self {
+        Self::pinned(None, fingerprint)
+    }
+
+    fn pinned(server: Option<Arc<ServerConfig>>, fingerprint: Fingerprint) -> Self {
+        let client = Arc::new(pinned::client(fingerprint));
+        Self::new(None, TlsState { server, client, stamp: FileVersions::new(), looked: Instant::now() })
+    }
+
+    fn new(files: Option<PemFiles>, state: TlsState) -> Self {
+        Self { inner: Arc::new(Inner { files, state: Mutex::new(state) }), verifies_clients: true, server_name: None }
     }
 
     /// The same identity for a port whose clients present tokens instead of certificates.
@@ -87,7 +111,7 @@ impl Tls {
     /// # Errors
     /// The peer has no certificate, one of another authority, or does not use TLS.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<server::TlsStream<TcpStream>> {
-        let mut config = self.configs().0;
+        let mut config = self.configs().0.ok_or_else(|| io::Error::other("this process has no certificate"))?;
         if !self.verifies_clients {
             let mut open = ServerConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
                 .with_safe_default_protocol_versions()
@@ -114,25 +138,26 @@ impl Tls {
     }
 
     /// The newest files that can be used.
-    fn configs(&self) -> (Arc<ServerConfig>, Arc<ClientConfig>) {
+    fn configs(&self) -> (Option<Arc<ServerConfig>>, Arc<ClientConfig>) {
         let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.looked.elapsed() >= LOOK_PERIOD {
             state.looked = Instant::now();
             self.look(&mut state);
         }
-        (Arc::clone(&state.server), Arc::clone(&state.client))
+        (state.server.clone(), Arc::clone(&state.client))
     }
 
     fn look(&self, state: &mut TlsState) {
-        let stamp = self.inner.files.stamp();
+        let Some(files) = &self.inner.files else { return };
+        let stamp = files.stamp();
         if stamp == state.stamp {
             return;
         }
         state.stamp = stamp;
-        match self.inner.files.load() {
+        match files.load() {
             Ok(Loaded { server, client }) => {
-                info!(cert = %self.inner.files.cert, "renewed certificates are in use");
-                state.server = server;
+                info!(cert = %files.cert, "renewed certificates are in use");
+                state.server = Some(server);
                 state.client = client;
             }
             Err(error) => {

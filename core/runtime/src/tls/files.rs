@@ -94,7 +94,7 @@ impl PemFiles {
             .with_safe_default_protocol_versions()
             .map_err(refused(&self.cert))?
             .with_client_cert_verifier(Arc::new(NamedClients::new(clients, self.allowed_cn.clone())))
-            .with_single_cert(chain, self.key()?)
+            .with_single_cert(chain, private_key(&self.key)?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
         Ok(config)
@@ -112,19 +112,19 @@ impl PemFiles {
             .map_err(refused(&self.cert))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(servers))
-            .with_client_auth_cert(chain, self.key()?)
+            .with_client_auth_cert(chain, private_key(&self.key)?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
-
-    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        PrivateKeyDer::from_pem_slice(&read(&self.key)?)
-            .map_err(|_| TlsError::Pem { path: self.key.clone(), what: "private key" })
-    }
 }
 
-fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn private_key(path: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
+    PrivateKeyDer::from_pem_slice(&read(path)?)
+        .map_err(|_| TlsError::Pem { path: path.to_owned(), what: "private key" })
+}
+
+pub(super) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read(path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     found
@@ -137,7 +137,7 @@ fn read(path: &str) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })
 }
 
-fn refused(path: &str) -> impl FnOnce(rustls::Error) -> TlsError + use<> {
+pub(super) fn refused(path: &str) -> impl FnOnce(rustls::Error) -> TlsError + use<> {
     let path = path.to_owned();
     move |source| TlsError::Refused { path, source }
 }

@@ -163,3 +163,24 @@ fn what_cannot_be_used_is_named() {
     mixed.key = other.path().join("key.pem").display().to_string();
     assert!(Tls::load(mixed).unwrap_err().to_string().contains("cert.pem cannot be used"));
 }
+
+#[tokio::test]
+async fn a_pinned_client_accepts_only_its_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let [own, other] = ["own.pem", "other.pem"].map(|name| {
+        let signed = rcgen::generate_simple_self_signed(["elsewhere".to_owned()]).unwrap();
+        let path = folder.path().join(name).display().to_string();
+        fs::write(&path, signed.cert.pem() + &signed.signing_key.serialize_pem()).unwrap();
+        path
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (addr, tls) = (listener.local_addr().unwrap().to_string(), Tls::pinned_server(&own).unwrap());
+    tokio::spawn(serve::serve_with(listener, serve::status_routes(Metrics::new()), Some(tls), Shutdown::new()));
+    for (path, is_accepted) in [(own, true), (other, false)] {
+        let fingerprint = Fingerprint::of_file(&path).unwrap().to_string().parse().unwrap();
+        let limits = ChannelLimits { connect: HANDSHAKE_LIMIT, keepalive: HANDSHAKE_LIMIT };
+        let connected = Dialer::new(limits, Some(Tls::pinned_client(fingerprint))).connect(&addr).await;
+        assert_eq!(connected.is_ok(), is_accepted, "{connected:?}");
+    }
+    "sha256:abcd".parse::<Fingerprint>().unwrap_err();
+}
