@@ -36,6 +36,8 @@ pub(super) enum DriverProblem {
     SeveralSources { task: String, n_sources: usize },
     #[error("task {task} has a source or target with several addresses, and dm-proxy does not follow a failover")]
     SeveralAddresses { task: String },
+    #[error("the source {server} of task {task} is a replica, and dm-proxy would send the application's writes to it")]
+    ProxyToReplica { task: String, server: String },
     #[error("dm-proxy {name} cannot prepare its sessions: {reason}")]
     ProxyUnprepared { name: String, reason: String },
     #[error("sessions that could not move were closed: {sessions}")]
@@ -72,6 +74,10 @@ impl Coded for DriverProblem {
             Self::SeveralAddresses { .. } => (
                 61866,
                 "Leave one address in each `host`, with `dmctl operate-source update` or `dmctl config task update`.",
+            ),
+            Self::ProxyToReplica { .. } => (
+                61970,
+                "Migrate from the primary; `--read-replica` keeps the copy on the replica. If the source was promoted, run RESET REPLICA ALL there.",
             ),
             Self::ProxyUnprepared { .. } => {
                 (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")

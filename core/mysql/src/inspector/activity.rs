@@ -26,6 +26,14 @@ impl Inspector {
         limited(replica_status::lag(&mut self.conn, &self.facts)).await
     }
 
+    /// Whether a replication channel is configured. If the user may not list the channels, only running ones count.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn is_replica(&mut self) -> Result<bool> {
+        limited(replica_status::is_replica(&mut self.conn, &self.facts)).await
+    }
+
     /// Takes a user-level lock until the connection ends. `false`: another session still holds it after `wait`.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Attaches a proxy to the route of its task, and tells it how to reach the servers. It never gets DM's own login.
 
+use std::slice;
+
 use dm_config::{SourceConfig, TaskConfig, db::DbConfig};
 use dm_cutover::Failure;
 use dm_cutover_machine::Options;
@@ -65,6 +67,13 @@ pub(super) async fn attach(
     // Whatever has become of the task, the proxies that carry its traffic must be able to return.
     let servers = servers(context, &state, [&task, &opposite])
         .or_else(|it| if others.is_empty() { Err(it) } else { Ok(None) })?;
+    // A proxy that is attached carries traffic already.
+    if let Some(servers) = servers.as_ref().filter(|_| others.iter().all(|other| other.name != proxy.name)) {
+        match Box::pin(check_source(context, &state, servers)).await {
+            Err(rejected) if rejected.permanent || others.is_empty() => return Err(rejected),
+            Ok(()) | Err(_) => {}
+        }
+    }
     let attach = AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
     leading.propose(Command::AttachProxy(attach)).await.map_err(rejected)?;
 
@@ -72,6 +81,31 @@ pub(super) async fn attach(
     let route = state.route(&task).ok_or_else(|| rejected(Error::LeadershipLost))?;
     let [source, target] = databases(context, route).map_err(rejected)?.map(|database| Some(server(database)));
     Ok((task, proxy, Welcome { cluster_id, master_addrs: context.cluster.client_addresses(), source, target }))
+}
+
+/// Refuses a source that is a replica, unless the application has left it. The refusal of a source that does not answer is
+/// not permanent.
+async fn check_source(context: &Context, state: &State, servers: &Direction) -> Result<(), Rejected> {
+    let Direction { task, files, .. } = servers;
+    if state.cutover_in_force(task).is_some() {
+        return Ok(());
+    }
+    let migration = run::migration(context, task, slice::from_ref(files), Options::default(), watch::Sender::default())
+        .map_err(rejected)?;
+    for source in &migration.sources {
+        let is_replica = async { source.connect().await?.is_replica().await }.await;
+        let unanswered = |error: dm_mysql::Error| Rejected {
+            message: Failure::from(error).to_report().to_string(),
+            ..Rejected::default()
+        };
+        if is_replica.map_err(unanswered)? {
+            return Err(refused(DriverProblem::ProxyToReplica {
+                task: task.to_string(),
+                server: files.address.clone(),
+            }));
+        }
+    }
+    Ok(())
 }
 
 /// The source and the target of the route's first task.
