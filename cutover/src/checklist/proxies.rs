@@ -72,6 +72,12 @@ pub async fn review_proxies(
         Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions }).about(values)
     }));
     let names = short_list(proxies.iter().map(|(name, _)| name));
+    if sessions.is_empty() {
+        if proxies.iter().any(|(_, census)| census.is_ok()) {
+            findings.push(Finding::new(Severity::NotChecked, &ProxyProblem::Unused));
+        }
+        return Ok(Some(Item::new(Topic::Proxies, format!("dm-proxy {names}: no session was tried."), findings)));
+    }
     let mut summary = format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
     if n_untried > 0 {
         summary +=

@@ -19,6 +19,8 @@ pub(super) enum ProxyProblem {
         "through dm-proxy {proxies}, any host can try these accounts of {server}, which are restricted by host: {accounts}"
     )]
     Exposed { proxies: String, server: &'static str, accounts: String },
+    #[error("no client is connected through dm-proxy, so it is unknown whether the application's sessions can move")]
+    Unused,
     #[error("{sessions} {obstacle}")]
     Sessions { obstacle: Obstacle, sessions: String },
 }
@@ -85,6 +87,10 @@ impl Coded for ProxyProblem {
             ),
             Self::Unblocked => (61921, "Omit `--block`. The sessions of the proxies do not notice the block."),
             Self::Exposed { .. } => (61930, "Protect the proxy's port with a firewall, or let it listen on loopback."),
+            Self::Unused => (
+                61971,
+                "Point the application at the proxy. If its connections are short, keep one open with its account during the dry run.",
+            ),
             Self::Sessions { obstacle, .. } => obstacle.code(),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
