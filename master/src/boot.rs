@@ -125,6 +125,10 @@ impl BootOptions {
             allowed_hosts: config.allowed_hosts,
             operator_pod: Pod::from_env(),
             web_addr: config.web_addr,
+            proxy_port: match [serve::PROXY_PORT_ADDR_ENV, serve::PROXY_PORT_CERT_ENV].map(std::env::var) {
+                [Ok(addr), Ok(certificate)] => Some((addr, Tls::pinned_server(&certificate)?)),
+                _ => None,
+            },
             worker_cert_name: config.worker_cert_name,
             is_loopback: browser::is_loopback(&config.master_addr),
         };
@@ -191,6 +195,7 @@ impl RunningMaster {
         let api_addr =
             listener.local_addr().map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
         let web = serve::listen_if_set(options.access.web_addr.as_deref()).await?;
+        let proxies = serve::listen_if_set(options.access.proxy_port.as_ref().map(|(addr, _)| addr.as_str())).await?;
         let status = serve::listen_if_set(options.status_addr.as_deref()).await?;
         let metrics = Metrics::new();
         let master_metrics = MasterMetrics::default();
@@ -231,7 +236,7 @@ impl RunningMaster {
             serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), move || cluster.readiness()));
         let status_port = status
             .map(|listener| probes::spawn_status_port(&context.tasks, listener, lanes.dispatch(monitoring.clone())));
-        let (server, server_shutdown) = start_server(&context, monitoring, listener, web, &options);
+        let (server, server_shutdown) = start_server(&context, monitoring, listener, web, proxies, &options);
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
         Ok(Self {
             context,
@@ -317,6 +322,7 @@ fn start_server(
     monitoring: Router,
     listener: TcpListener,
     web: Option<TcpListener>,
+    proxies: Option<TcpListener>,
     options: &BootOptions,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let tls = options.tls.clone();
@@ -333,6 +339,11 @@ fn start_server(
     if let Some(web) = web {
         let tls = tls.as_ref().map(Tls::without_client_certificates);
         context.tasks.spawn("web", serve::serve_with(web, routes_of(Port::Web), tls, shutdown.clone()));
+    }
+    if let Some((proxies, (_, tls))) = proxies.zip(options.access.proxy_port.clone()) {
+        context
+            .tasks
+            .spawn("proxies", serve::serve_with(proxies, routes_of(Port::Proxies), Some(tls), shutdown.clone()));
     }
     let server = context.tasks.spawn("api", serve::serve_with(listener, routes_of(Port::Main), tls, shutdown.clone()));
     (server, shutdown)

@@ -271,6 +271,9 @@ fn hello(flags: &Flags, host: &str, addr: SocketAddr) -> Hello {
 }
 
 fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
+    if let Some(fingerprint) = flags.master_fingerprint {
+        return Ok(Some(Tls::pinned_client(fingerprint)));
+    }
     let (ssl_ca, ssl_cert, ssl_key) = (flags.ssl_ca.clone(), flags.ssl_cert.clone(), flags.ssl_key.clone());
     let paths = RawTls { ssl_ca, ssl_cert, ssl_key, cert_allowed_cn: None }.finish()?;
     let tls = paths.map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(PemFiles { ca, cert, key, allowed_cn }));

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::Parser;
+use dm_runtime::tls::Fingerprint;
 
 /// forwards an application's connections to the source of a task, and moves them to the target at the cutover
 #[derive(Debug, Parser)]
@@ -59,6 +60,9 @@ pub struct Flags {
     /// file with a token of the proxy role, instead of DM_PROXY_TOKEN; read again for each connection to a master
     #[arg(long)]
     pub(crate) token_file: Option<String>,
+    /// use TLS to the master, and accept only this certificate; printed by `dmctl migrate --proxy-addr HOST:PORT`
+    #[arg(long, value_name = "sha256:HEX", conflicts_with_all = ["ssl_ca", "ssl_cert", "ssl_key"])]
+    pub(crate) master_fingerprint: Option<Fingerprint>,
     /// path of file that contains the CAs of the masters' certificates
     #[arg(long)]
     pub(crate) ssl_ca: Option<String>,

@@ -64,6 +64,24 @@ impl Server {
         }
     }
 
+    /// Whether it replicates from another server.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn is_replica(&mut self) -> Result<bool, Report> {
+        self.inspector.is_replica().await.map_err(|error| self.failed(&error))
+    }
+
+    /// Whether its accounts can use `mysql_native_password`, which MySQL 8.4 disables by default.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn has_native_passwords(&mut self) -> Result<bool, Report> {
+        const SQL: &str = "SELECT 1 FROM information_schema.plugins \
+                           WHERE plugin_name = 'mysql_native_password' AND plugin_status = 'ACTIVE'";
+        Ok(self.facts().product() != Product::MySql || !self.column(SQL).await?.is_empty())
+    }
+
     /// The first column of a query's result, without NULLs.
     pub(crate) async fn column(&mut self, sql: &str) -> Result<Vec<String>, Report> {
         let mut values = Vec::new();

@@ -75,6 +75,9 @@ pub(crate) struct MigrateArgs {
     /// The port of the local dm-master; the dm-worker takes the next one
     #[arg(long, default_value_t = 8261, value_parser = clap::value_parser!(u16).range(1..65535))]
     pub(crate) port: u16,
+    /// Also serve dm-proxy processes of other hosts on this address, with TLS; the console and the API stay on loopback
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) proxy_addr: Option<String>,
     #[command(flatten)]
     pub(crate) limits: Box<MigrateLimits>,
 }

@@ -10,6 +10,7 @@ mod preflight;
 mod print_config;
 mod progress;
 mod proxy_command;
+mod proxy_port;
 mod proxy_token;
 mod screen;
 mod submit;
@@ -27,6 +28,8 @@ use dm_proto::pb::CutoverStatus;
 
 use self::{
     local_cluster::LocalCluster,
+    proxy_command::Outlook,
+    proxy_port::ProxyPort,
     screen::{Screen, labelled, printable},
     submit::Master,
 };
@@ -59,15 +62,29 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         (false, true) => Intent::TakeOver,
         (false, false) => Intent::Resume,
     };
+    ensure!(
+        args.proxy_addr.is_none() || !globals.names_master(),
+        "--proxy-addr cannot be used with --master-addr; proxies connect to that cluster's masters directly"
+    );
     let (mut globals, mut local) = (globals.clone(), None);
     if !globals.names_master() {
         ensure!(globals.tls.is_none(), "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL");
         let cluster = local.insert(LocalCluster::reserve(&migration, args.state_dir, args.port).await?);
+        if let Some(addr) = &args.proxy_addr {
+            cluster.proxy_port = Some(ProxyPort::reserve(addr, &migration, cluster.directory()).await?);
+        }
         globals.master_addrs = vec![cluster.master_addr()];
         globals.token = Some(cluster.bearer());
     }
-    let mut session =
-        MigrationRun { migration, limits: args.limits, globals, local, screen: Screen::new(), cutover: None };
+    let mut session = MigrationRun {
+        migration,
+        limits: args.limits,
+        globals,
+        local,
+        screen: Screen::new(),
+        cutover: None,
+        outlook: Outlook::default(),
+    };
     // An earlier run may have left a cutover, which must not wait for the preflight checks, nor depend on them.
     let mut master = None;
     if session.local.as_ref().is_none_or(LocalCluster::has_run) {
@@ -78,7 +95,8 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         Some(cutover) if cutovers::only_shows(&session.migration, cutover, intent)? => Plan::Show,
         _ => {
             session.screen.clear();
-            let servers = login::connect(&mut session.migration).await?;
+            let mut servers = login::connect(&mut session.migration).await?;
+            session.outlook = Outlook::of(&mut servers).await;
             let has_checkpoint = preflight::run(&session.migration, servers, intent, &session.screen).await?;
             Plan::Start { intent, has_checkpoint }
         }
@@ -104,6 +122,7 @@ struct MigrationRun {
     screen: Screen,
     /// The newest cutover in either direction, as last seen.
     cutover: Option<CutoverStatus>,
+    outlook: Outlook,
 }
 
 impl MigrationRun {
@@ -143,7 +162,7 @@ impl MigrationRun {
             let next = match self.local {
                 _ if self.is_finished() => "The same command shows the migration again, and resumes a reverse task.",
                 Some(_) => "The same command resumes the migration.",
-                None => "A started task keeps running in the cluster. The same command shows it again.",
+                None => "A started task keeps running in the cluster, and so do its proxies. The same command shows it again.",
             };
             ensure!(!self.migration.copy_only, "interrupted before the copy was complete\n{next}");
             Ok(labelled("Interrupted", next))
@@ -171,6 +190,7 @@ impl MigrationRun {
         // The port of a master that is not ready may belong to somebody else, who must not receive the token.
         if self.local.as_mut().is_some_and(LocalCluster::is_ready) {
             let _master_has_ended = self.settle_cutover().await;
+            let _master_has_ended = self.announce_proxies().await;
         }
         if let Some(local) = &mut self.local {
             local.stop().await;

@@ -25,6 +25,8 @@ const MONITORING_PATHS: [&str; 4] = ["/healthz", "/readyz", "/status", "/metrics
 /// These reveal nothing about the cluster.
 const PUBLIC_PATHS: [&str; 6] =
     ["/", "/favicon.ico", "/dashboard/login", "/dashboard/logout", "/api/v1/docs", "/api/v1/dm.json"];
+const WEB_PATHS: [&str; 7] = ["/", "/healthz", "/readyz", "/status", "/dashboard", "/api", "/apis"];
+const PROXY_PATH: &str = "/dm.proxy.Proxies/AttachProxy";
 /// How long a follower tries to learn of a rule that was created a moment ago.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
@@ -35,6 +37,8 @@ pub enum Port {
     Main,
     /// `web-addr`: only the console and the HTTP API, and only with a token.
     Web,
+    /// `--proxy-addr` of `dmctl migrate`: only a proxy's stream, and only with a token.
+    Proxies,
 }
 
 /// Puts the guard in front of all routes of `router`, and of its fallback.
@@ -45,8 +49,8 @@ pub fn protect(router: Router, context: &Context, port: Port) -> Router {
 async fn guard(State((context, port)): State<(Context, Port)>, request: Request, next: Next) -> Response {
     let (mut head, body) = request.into_parts();
     let visit = Visit { context: &context, port, head: &head };
-    if !visit.is_served() {
-        return (StatusCode::NOT_FOUND, "this port serves only the console and the HTTP API\n").into_response();
+    if let Err(purpose) = visit.check_port() {
+        return (StatusCode::NOT_FOUND, format!("this port serves only {purpose}\n")).into_response();
     }
     if visit.has_unknown_credentials() {
         let catch_up = async {
@@ -65,6 +69,7 @@ async fn guard(State((context, port)): State<(Context, Port)>, request: Request,
         Ok(caller) => head.extensions.insert(caller),
         Err(denial) => return visit.refuse(denial),
     };
+    head.extensions.insert(port);
     next.run(Request::from_parts(head, body)).await
 }
 
@@ -93,11 +98,15 @@ impl Visit<'_> {
         self.is_monitoring() || self.is_under("/dashboard/assets") || PUBLIC_PATHS.contains(&self.head.uri.path())
     }
 
-    fn is_served(&self) -> bool {
-        self.port == Port::Main
-            || ["/", "/healthz", "/readyz", "/status", "/dashboard", "/api", "/apis"]
-                .iter()
-                .any(|path| self.is_under(path))
+    /// Fails with what the port serves instead.
+    fn check_port(&self) -> Result<(), &'static str> {
+        match self.port {
+            Port::Main => Ok(()),
+            Port::Web if WEB_PATHS.iter().any(|path| self.is_under(path)) => Ok(()),
+            Port::Web => Err("the console and the HTTP API"),
+            Port::Proxies if self.head.uri.path() == PROXY_PATH && self.interface() == Interface::Grpc => Ok(()),
+            Port::Proxies => Err("dm-proxy"),
+        }
     }
 
     /// The path has precedence, so that a content type cannot exempt an HTTP route from the checks.
@@ -124,7 +133,7 @@ impl Visit<'_> {
 
     fn connection(&self) -> Identity {
         match (self.port, self.head.extensions.get::<PeerNames>()) {
-            (Port::Web, _) => Identity::Stranger,
+            (Port::Web | Port::Proxies, _) => Identity::Stranger,
             (Port::Main, Some(names)) => Identity::Certificate(names.0.clone()),
             (Port::Main, None) => Identity::Anonymous,
         }

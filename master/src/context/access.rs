@@ -26,6 +26,8 @@ pub struct AccessOptions {
     /// Set under TiDB Operator, whose services add host names.
     pub operator_pod: Option<super::operator_pod::Pod>,
     pub web_addr: Option<String>,
+    /// The address and the certificate of a port that serves only proxies (ADR 117).
+    pub proxy_port: Option<(String, Tls)>,
     /// The name for which workers' certificates must be valid, instead of their addresses.
     pub worker_cert_name: Option<String>,
     /// Whether `master-addr` is reachable only from this machine.

@@ -1,7 +1,7 @@
 //! The service for proxies. The leader serves a proxy's stream; other masters refuse it and name the leader.
 
 use dm_access::audit::Outcome;
-use dm_proto::proxy::{Hello, LeaderMessage, ProxyMessage, proxies_server::Proxies};
+use dm_proto::proxy::{Hello, LeaderMessage, ProxyMessage, leader_message::Body, proxies_server::Proxies};
 use futures::{StreamExt, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ApiService, audit};
 use crate::{
-    authorization::{Caller, Role, Rpc},
+    authorization::{Caller, Role, Rpc, guard::Port},
     cutover::proxies::stream,
 };
 
@@ -22,6 +22,7 @@ impl Proxies for ApiService {
         request: Request<Streaming<ProxyMessage>>,
     ) -> Result<Response<Self::AttachProxyStream>, Status> {
         self.admit(request.extensions(), Rpc::AttachProxy)?;
+        let is_remote = request.extensions().get::<Port>() == Some(&Port::Proxies);
         let (outbox, queue) = mpsc::channel(stream::OUTBOX);
         let (context, caller) = (self.context.clone(), Caller::of(request.extensions()));
         self.context.tasks.spawn("proxy", async move {
@@ -34,6 +35,20 @@ impl Proxies for ApiService {
             };
             stream::serve(&context, &caller, request.into_inner(), outbox, record).await;
         });
-        Ok(Response::new(ReceiverStream::new(queue).map(|body| Ok(LeaderMessage { body: Some(body) })).boxed()))
+        let bodies = ReceiverStream::new(queue).map(move |body| if is_remote { without_masters(body) } else { body });
+        Ok(Response::new(bodies.map(|body| Ok(LeaderMessage { body: Some(body) })).boxed()))
     }
+}
+
+/// A master with a port for proxies has a loopback address, which a proxy on another host must not dial.
+fn without_masters(mut body: Body) -> Body {
+    match &mut body {
+        Body::Welcome(welcome) => welcome.master_addrs.clear(),
+        Body::Rejected(rejected) => {
+            rejected.leader_addr.clear();
+            rejected.master_addrs.clear();
+        }
+        Body::Directive(_) | Body::Question(_) => {}
+    }
+    body
 }

@@ -25,7 +25,7 @@ use dm_migration::{
 };
 use dm_proto::pb::{ListMemberRequest, members::Member};
 use dm_runtime::{
-    serve::READY_FILE_ENV,
+    serve::{PROXY_PORT_ADDR_ENV, PROXY_PORT_CERT_ENV, READY_FILE_ENV},
     shutdown::{DRAIN_LIMIT, EXIT_WITH_PARENT_ENV},
     token::{ADMIN_TOKEN_ENV, Bearer, CLUSTER_TOKEN_ENV},
 };
@@ -40,6 +40,7 @@ use tokio::{
 
 use super::{
     login::{SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV, allowed_passwords},
+    proxy_port::{CERTIFICATE_FILE, ProxyPort},
     proxy_token::ProxyToken,
     submit::{self, Master},
 };
@@ -71,6 +72,8 @@ pub(super) struct LocalCluster {
     /// The admin's token, once the master has bound its port.
     token_file: Option<TokenFile>,
     pub(super) proxy_token: ProxyToken,
+    /// The only port that other hosts can reach.
+    pub(super) proxy_port: Option<ProxyPort>,
     /// In the order of their start.
     children: Vec<Program>,
     _lock: File,
@@ -103,6 +106,7 @@ impl LocalCluster {
         Ok(Self {
             task: task.to_owned(),
             proxy_token: ProxyToken::new(&directory),
+            proxy_port: None,
             directory,
             port,
             admin_token: new_token(rand::random()),
@@ -226,6 +230,8 @@ impl LocalCluster {
             .envs(self.passwords.env.iter().filter_map(|name| Some((name, env::var_os(name)?))))
             .env(EXIT_WITH_PARENT_ENV, "1")
             .env(READY_FILE_ENV, READY_FILE)
+            .envs(self.proxy_port.iter().map(|port| (PROXY_PORT_ADDR_ENV, port.listen_addr.to_string())))
+            .env(PROXY_PORT_CERT_ENV, CERTIFICATE_FILE)
             .env(ADMIN_TOKEN_ENV, &self.admin_token)
             .env(CLUSTER_TOKEN_ENV, &self.cluster_token)
             .stdin(Stdio::piped())

@@ -1,16 +1,44 @@
-//! The command that starts a dm-proxy for the migration, and its credential.
+//! What `migrate` says about dm-proxy: the command that starts one, with its files, and what Ctrl-C means for it.
 
-use anyhow::Result;
+use std::{fs, io, path::Path};
+
+use anyhow::{Context, Result};
 use dm_migration::Migration;
 use dm_model::shell_word;
+use dm_preflight::Servers;
+use dm_proto::{cluster::ProxyState, pb::ProxyInfo};
 
 use super::{local_cluster::LocalCluster, submit::Master};
-use crate::app::Globals;
+use crate::{app::Globals, client::local_token};
+
+/// The command always names it. A proxy reads the file again at every dry run, but a new flag would need a restart.
+const PASSWORD_FILE: &str = "proxy-passwords";
+const PASSWORD_FILE_HEADER: &str = "# One USER:PASSWORD on each line. dm-proxy reads this file again at every dry run.";
+
+/// What the servers mean for a proxy. The default is for servers that were not examined.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Outlook {
+    is_source_replica: bool,
+    /// Accounts of the source may use a plugin that the target lacks.
+    needs_passwords: bool,
+}
+
+impl Outlook {
+    /// The migration needs no proxy, so a query that fails does not stop it. The leader and the dry run check again.
+    pub(super) async fn of(servers: &mut Servers) -> Self {
+        let [source] = servers.sources.as_mut_slice() else { return Self::default() };
+        let is_source_replica = source.is_replica().await.unwrap_or(false);
+        let needs_passwords = source.has_native_passwords().await.unwrap_or(false)
+            && !servers.target.has_native_passwords().await.unwrap_or(true);
+        Self { is_source_replica, needs_passwords }
+    }
+}
 
 /// `None` if no proxy can move the application. The proxy of a local cluster gets its token here. In another cluster, an
 /// admin decides who gets one.
 pub(super) async fn hint(
     migration: &Migration,
+    outlook: Outlook,
     globals: &Globals,
     local: Option<&mut LocalCluster>,
     master: &mut Master,
@@ -18,23 +46,79 @@ pub(super) async fn hint(
     if !can_move(migration) {
         return Ok(None);
     }
-    let (masters, task) = (shell_word(&globals.master_addrs.join(",")), shell_word(&migration.name));
-    let credential = match local {
-        Some(local) => {
-            local.proxy_token.issue(master, &migration.name).await?;
-            format!(" --token-file {}", shell_word(&local.proxy_token.path().display().to_string()))
+    if outlook.is_source_replica {
+        let text = "Do not use dm-proxy: the source is a replica, and would receive the application's writes.";
+        return Ok(Some(text.to_owned()));
+    }
+    let task = shell_word(&migration.name);
+    let command =
+        |masters: &str, files: String| format!("dm-proxy {masters} --task {task} --listen 127.0.0.1:6033 {files}");
+    let masters = format!("--master-addr {}", shell_word(&globals.master_addrs.join(",")));
+    let mut lines = vec!["For a cutover without errors, first point the application at this proxy:".to_owned()];
+    let mut passwords = PASSWORD_FILE.to_owned();
+    if let Some(local) = local {
+        local.proxy_token.issue(master, &migration.name).await?;
+        let path = local.proxy_token.path().with_file_name(PASSWORD_FILE);
+        create_password_file(&path).context("write to the state directory")?;
+        passwords = shell_word(&path.display().to_string());
+        let token = shell_word(&local.proxy_token.path().display().to_string());
+        lines.push(command(&masters, format!("--token-file {token} --password-file {passwords}")));
+        if let Some(port) = &local.proxy_port {
+            let masters = format!("--master-addr {} --master-fingerprint {}", shell_word(&port.addr), port.fingerprint);
+            lines.push("On another host, copy these two files into a private directory, and run there:".to_owned());
+            lines.push(command(&masters, format!("--token-file proxy-token --password-file {PASSWORD_FILE}")));
+        } else {
+            lines.push(
+                "For proxies on other hosts, repeat this migration's command with --proxy-addr HOST:PORT.".to_owned(),
+            );
         }
-        None if globals.tls.is_some() || globals.token.is_some() => {
-            let (dmctl, name) = (globals.dmctl(), shell_word(&format!("proxy-{}", migration.name)));
-            let tls = if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
-            format!(
-                "\nIt needs {tls}this token in DM_PROXY_TOKEN:\n{dmctl} access create-token {name} --role proxy --task {task}"
-            )
+    } else {
+        lines.push(format!("(umask 077; touch {PASSWORD_FILE})"));
+        lines.push(command(&masters, format!("--password-file {PASSWORD_FILE}")));
+        lines.extend(credential(migration, globals));
+    }
+    if outlook.needs_passwords {
+        lines.push(format!(
+            "The target lacks mysql_native_password. The sessions of accounts that use it can move only if you add a \
+             line USER:PASSWORD for each to {passwords}"
+        ));
+    }
+    Ok(Some(lines.join("\n")))
+}
+
+/// What `proxy` does once the local cluster has stopped.
+pub(super) fn without_cluster(proxy: &ProxyInfo) -> String {
+    let ProxyInfo { name, side, server, .. } = proxy;
+    let fate = match proxy.state() {
+        Some(ProxyState::Forwarding | ProxyState::Contradicted) => {
+            format!("keeps forwarding to the {side} {server}. Leave it running while the application uses it.")
         }
-        None => String::new(),
+        Some(ProxyState::Holding | ProxyState::Held) => {
+            "has paused the application, whose commands will fail. Run the same command now.".to_owned()
+        }
+        Some(ProxyState::Waiting) => "serves nobody until the same command runs again.".to_owned(),
+        Some(ProxyState::Silent | ProxyState::Unknown) | None => {
+            "is silent. If it is running, it continues as before.".to_owned()
+        }
     };
-    let command = format!("dm-proxy --master-addr {masters} --task {task} --listen 127.0.0.1:6033{credential}");
-    Ok(Some(format!("For a cutover without errors, first point the application at this proxy:\n{command}")))
+    format!("dm-proxy {name} {fate}")
+}
+
+/// How a proxy gets into a cluster with TLS or access control.
+fn credential(migration: &Migration, globals: &Globals) -> Option<String> {
+    let (dmctl, task) = (globals.dmctl(), shell_word(&migration.name));
+    let name = shell_word(&format!("proxy-{}", migration.name));
+    let tls = if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
+    (globals.tls.is_some() || globals.token.is_some()).then(|| {
+        format!(
+            "It needs {tls}this token in DM_PROXY_TOKEN:\n{dmctl} access create-token {name} --role proxy --task {task}"
+        )
+    })
+}
+
+/// Keeps an existing file.
+fn create_password_file(path: &Path) -> io::Result<()> {
+    if fs::exists(path)? { Ok(()) } else { local_token::write(path, PASSWORD_FILE_HEADER) }
 }
 
 /// False if the task only copies, shards are merged, a database is renamed, or a URL has several hosts.

@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::start::Start;
-use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, OperateCutoverRequest, QueryStatusListRequest};
+use dm_proto::pb::{
+    CutoverOp, CutoverStage, CutoverStatus, ListMemberRequest, OperateCutoverRequest, QueryStatusListRequest,
+    members::Member,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -35,7 +38,8 @@ impl MigrationRun {
         let (mut name, dmctl) = (self.migration.name.clone(), self.globals.dmctl());
         let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
         // The migration needs no proxy, so it goes on without a token for one.
-        match proxy_command::hint(&self.migration, &self.globals, self.local.as_mut(), &mut master).await {
+        match proxy_command::hint(&self.migration, self.outlook, &self.globals, self.local.as_mut(), &mut master).await
+        {
             Ok(hint) => progress.proxy_hint = hint,
             Err(error) => self.screen.print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
         }
@@ -123,6 +127,27 @@ impl MigrationRun {
 
     pub(super) async fn refresh_cutover(&mut self, master: &mut Master) -> Result<()> {
         self.cutover = cutovers::newest(&self.migration, cutover::list(master).await?);
+        Ok(())
+    }
+
+    /// Before the local master stops: says what each proxy does without it.
+    pub(super) async fn announce_proxies(&self) -> Result<()> {
+        let mut master = connect(&self.globals).await?;
+        let request = ListMemberRequest { proxy: true, ..Default::default() };
+        let listed = rpc(timeout(STATUS_TIMEOUT, master.list_member(request)).await?)?;
+        let mut lines = Vec::new();
+        for member in listed.members {
+            if let Some(Member::Proxy(list)) = member.member {
+                lines.extend(list.proxies.iter().map(proxy_command::without_cluster));
+            }
+        }
+        if !lines.is_empty() {
+            lines.push(
+                "A cutover or rollback needs the same command again. The proxies then reconnect by themselves."
+                    .to_owned(),
+            );
+            self.screen.print("Proxies", &printable(&lines.join("\n")));
+        }
         Ok(())
     }
 
