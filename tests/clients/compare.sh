@@ -20,7 +20,7 @@ cd "$FOLDER"
 get_mysql2() {
     [ ! -e mysql2/complete ] || return 0
     rm -rf mysql2
-    git clone -q --depth 1 --branch v3.23.4 "${MYSQL2_REPOSITORY:-https://github.com/sidorares/node-mysql2}" mysql2
+    git -c advice.detachedHead=false clone -q --depth 1 --branch v3.23.4 "${MYSQL2_REPOSITORY:-https://github.com/sidorares/node-mysql2}" mysql2
     npm install --silent --no-audit --ignore-scripts --prefix . mysql2@3.23.4 poku@4 assert-diff@3 error-stack-parser@2 esbuild@0.25
     find mysql2/test -name '*.mts' -not -path '*/tsc-build/*' -print0 |
         xargs -0 node_modules/.bin/esbuild --log-level=error --outdir=mysql2/test --out-extension:.js=.mjs

@@ -14,6 +14,7 @@
 //! assert!(keyring.find(b"app", &proof).is_some());
 //! ```
 
+mod feature;
 mod fields;
 mod greeting;
 mod keyring;
@@ -23,9 +24,10 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
+pub use feature::Feature;
 pub use greeting::Greeting;
 pub use keyring::Keyring;
-pub use mysql_common::constants::CapabilityFlags;
+pub use mysql_common::constants::{CapabilityFlags, MariadbCapabilities as ExtendedFlags};
 pub use reply::{AuthReply, ErrorPacket, FAST_AUTH, FULL_AUTH, KEY_REQUEST, MORE_DATA};
 pub use response::HandshakeResponse;
 pub use secret::{Plugin, Proof, Secret, xor};

@@ -57,7 +57,11 @@ impl<'a, L: Link> Client<'a, L> {
             return Err(TOO_LARGE.into());
         }
         let mut bytes = Vec::new();
-        packet::command(command, body, &mut bytes);
+        if command == code::QUERY && packet::has_attributes(self.capabilities) {
+            packet::query(packet::NO_ATTRIBUTES, body, &mut bytes);
+        } else {
+            packet::command(command, body, &mut bytes);
+        }
         self.link.send(&bytes).await?;
         bytes.clear();
         let mut response = Response::to(command, body, self.capabilities);
@@ -153,10 +157,8 @@ impl Reply {
         });
         let mut columns = Vec::new();
         for _ in 0..packets.next()?.length()? {
-            let mut definition = packets.next()?;
-            // Six names, then a marker, the collation and the width.
-            (0..6).try_for_each(|_| definition.string().map(drop))?;
-            definition.bytes(7)?;
+            // After the names and MariaDB's extended metadata: the type, the flags, the decimals and a filler.
+            let mut definition = Fields(packets.next()?.0.last_chunk::<6>()?);
             columns.push((definition.integer(1)? as u8, definition.integer(2)? & UNSIGNED_FLAG != 0));
         }
         let decode = |mut row: Fields<'_>| {

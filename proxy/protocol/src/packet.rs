@@ -1,5 +1,7 @@
 //! Packet framing and the protocol's integers ("MySQL Packets" in the server's source documentation).
 
+use mysql_common::constants::CapabilityFlags;
+
 /// A packet of this length is continued by the next one.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 0xff_ffff;
 pub(crate) const HEADER_BYTES: usize = 4;
@@ -27,6 +29,16 @@ pub(crate) mod code {
     pub(crate) const SET_OPTION: u8 = 0x1b;
     pub(crate) const FETCH: u8 = 0x1c;
     pub(crate) const RESET_CONNECTION: u8 = 0x1f;
+    /// MariaDB's `COM_STMT_BULK_EXECUTE`.
+    pub(crate) const BULK_EXECUTE: u8 = 0xfa;
+}
+
+/// With `CLIENT_QUERY_ATTRIBUTES`, this precedes the text of a query that has none: 0 values in 1 set.
+pub(crate) const NO_ATTRIBUTES: &[u8] = &[0, 1];
+
+/// Whether a session with these capabilities sends attributes with `COM_QUERY` and `COM_STMT_EXECUTE`.
+pub(crate) fn has_attributes(capabilities: u32) -> bool {
+    capabilities & CapabilityFlags::CLIENT_QUERY_ATTRIBUTES.bits() != 0
 }
 
 /// An ERR packet with its header and SQLSTATE HY000.
@@ -40,6 +52,14 @@ pub(crate) fn command(code: u8, body: &[u8], out: &mut Vec<u8>) {
     out.extend(header(1 + body.len(), 0));
     out.push(code);
     out.extend_from_slice(body);
+}
+
+/// Appends a `COM_QUERY` that fits into one packet. `attributes` is empty for a session without that capability.
+pub(crate) fn query(attributes: &[u8], text: &[u8], out: &mut Vec<u8>) {
+    out.extend(header(1 + attributes.len() + text.len(), 0));
+    out.push(code::QUERY);
+    out.extend_from_slice(attributes);
+    out.extend_from_slice(text);
 }
 
 pub(crate) fn header(size_bytes: usize, sequence: u8) -> [u8; HEADER_BYTES] {

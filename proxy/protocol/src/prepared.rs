@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::Violation;
-use crate::packet::Fields;
+use crate::packet::{Fields, code};
 use crate::request::HEAD_BYTES;
 use crate::settings::Settings;
 use crate::sql::{self, Effects, Escapes};
@@ -12,7 +12,12 @@ use crate::sql::{self, Effects, Escapes};
 /// The memory for the statements of a session. Beyond it, texts are dropped and the session cannot move.
 const MAX_KEPT_BYTES: usize = 32 << 20;
 /// Code, statement id, flags and iteration count of `COM_STMT_EXECUTE`.
-const BITMAP_OFFSET: usize = 10;
+const PARAMETERS_OFFSET: usize = 10;
+/// Code, statement id and flags of `COM_STMT_BULK_EXECUTE`.
+const BULK_TYPES_OFFSET: usize = 7;
+const BULK_FLAGS_IDX: usize = 5;
+/// `STMT_BULK_FLAG_CLIENT_SEND_TYPES`.
+const BULK_HAS_TYPES: u8 = 0x80;
 
 /// What is needed to prepare a statement again.
 #[derive(Default)]
@@ -24,6 +29,8 @@ pub(crate) struct Definition {
     pub(crate) escapes: Escapes,
     pub(crate) effects: Arc<Effects>,
     pub(crate) n_parameters: usize,
+    /// The session has `CLIENT_QUERY_ATTRIBUTES`: an execution counts its values, and gives each type a name.
+    pub(crate) has_attributes: bool,
 }
 
 #[derive(Default)]
@@ -34,7 +41,7 @@ pub(crate) struct Statement {
     pub(crate) server_id: u32,
     /// The server's id of a rewritten copy, for one execution.
     pub(crate) substitute_id: Option<u32>,
-    /// Two bytes for each parameter. A client sends them only when they change.
+    /// As the client sent them, with those of its attributes. A client sends them only when they change.
     types: Vec<u8>,
     pub(crate) server_has_types: bool,
     pub(crate) has_long_data: bool,
@@ -108,43 +115,115 @@ impl Definition {
             && self.text.len() < HEAD_BYTES
     }
 
+    /// The number of values in a `COM_STMT_EXECUTE`, and what follows from its NULL bitmap on.
+    fn values<'a>(&self, execute: &'a [u8]) -> Option<(usize, Fields<'a>)> {
+        let mut fields = Fields(execute.get(PARAMETERS_OFFSET..)?);
+        let is_counted = self.has_attributes && self.n_parameters > 0;
+        Some((if is_counted { usize::try_from(fields.length()?).ok()? } else { self.n_parameters }, fields))
+    }
+
     fn size_bytes(&self) -> usize {
         self.text.len() + 2 * self.n_parameters + 256 * (2 + self.effects.footprint.0.len())
     }
 }
 
 impl Statement {
-    /// Remembers the parameter types in the head of a `COM_STMT_EXECUTE`, or inserts them if the server lacks them.
+    /// Remembers the parameter types in the head of an execution, or inserts them if the server lacks them.
     pub(crate) fn bind(&mut self, head: &mut Vec<u8>) {
-        let n_parameters = self.definition.n_parameters;
-        let flag_idx = BITMAP_OFFSET + n_parameters.div_ceil(8);
-        match head.get(flag_idx..) {
-            Some([0, ..]) if !self.server_has_types && !self.types.is_empty() => {
-                head.splice(flag_idx..=flag_idx, [&[1], &self.types[..]].concat());
-            }
-            Some([1..=0xff, rest @ ..]) => rest.get(..2 * n_parameters).unwrap_or_default().clone_into(&mut self.types),
-            _ => {}
+        let Some(TypesField { n_values, flag_idx, flag, offset }) = self.types_field(head) else { return };
+        let has_names = self.definition.has_attributes;
+        if head[flag_idx] & flag != 0 {
+            let sent = read_types(&mut Fields(&head[offset..]), n_values, has_names);
+            sent.unwrap_or_default().clone_into(&mut self.types);
+        } else if !self.server_has_types
+            && let Some(types) = read_types(&mut Fields(&self.types), n_values, has_names)
+        {
+            head[flag_idx] |= flag;
+            head.splice(offset..offset, types.iter().copied());
         }
+    }
+
+    /// `None` if the statement has no parameters, or `head` ends too early.
+    fn types_field(&self, head: &[u8]) -> Option<TypesField> {
+        let n_parameters = Some(self.definition.n_parameters).filter(|n_parameters| *n_parameters > 0)?;
+        if *head.first()? == code::BULK_EXECUTE {
+            let (flag_idx, offset) = (BULK_FLAGS_IDX, BULK_TYPES_OFFSET);
+            let field = TypesField { n_values: n_parameters, flag_idx, flag: BULK_HAS_TYPES, offset };
+            return (head.len() >= offset).then_some(field);
+        }
+        let (n_values, mut fields) = self.definition.values(head)?;
+        let (_nulls, _flag) = (fields.bytes(n_values.div_ceil(8))?, fields.bytes(1)?);
+        let offset = head.len() - fields.0.len();
+        Some(TypesField { n_values, flag_idx: offset - 1, flag: 1, offset })
     }
 
     /// The text with the parameters of a `COM_STMT_EXECUTE` as literals. The caller rules out long data.
     pub(crate) fn render(&self, execute: &[u8]) -> Option<Vec<u8>> {
-        let Definition { text, escapes, n_parameters, .. } = &*self.definition;
+        let Definition { text, escapes, n_parameters, has_attributes, .. } = &*self.definition;
         let text = Some(text).filter(|text| (1..HEAD_BYTES).contains(&text.len()))?;
-        let mut fields = Fields(execute.get(BITMAP_OFFSET..)?);
-        let nulls = fields.bytes(n_parameters.div_ceil(8))?;
-        let types = if fields.integer(1).unwrap_or(0) == 0 { &self.types } else { fields.bytes(2 * n_parameters)? };
-        let (mut types, mut rendered, mut offset) = (Fields(types), Vec::new(), 0);
-        for (parameter_idx, marker) in sql::tokens(text, *escapes).iter().filter(|token| token.is("?")).enumerate() {
-            let (column_type, is_unsigned) = (types.integer(1)? as u8, types.integer(1)? & 0x80 != 0);
-            let is_null = nulls.get(parameter_idx / 8)? >> (parameter_idx % 8) & 1 != 0;
-            let value = if is_null { "NULL".to_owned() } else { literal(column_type, is_unsigned, &mut fields)? };
-            rendered.extend([&text[offset..marker.span.start], value.as_bytes()].concat());
+        let (n_values, mut fields) = self.definition.values(execute)?;
+        let nulls = fields.bytes(n_values.div_ceil(8))?;
+        let has_types = fields.integer(1).unwrap_or(0) != 0;
+        let types = if has_types { read_types(&mut fields, n_values, *has_attributes)? } else { &self.types[..] };
+        let mut values = read_values(&mut fields, *n_parameters, nulls, types, *has_attributes)?.into_iter();
+        let (mut rendered, mut offset) = (Vec::new(), 0);
+        for marker in sql::tokens(text, *escapes).iter().filter(|token| token.is("?")) {
+            rendered.extend([&text[offset..marker.span.start], values.next()?.as_bytes()].concat());
             offset = marker.span.end;
         }
         rendered.extend_from_slice(&text[offset..]);
         Some(rendered)
     }
+}
+
+/// Where an execution has its types, or would have them.
+struct TypesField {
+    n_values: usize,
+    /// The byte and the bit that say whether they are present.
+    flag_idx: usize,
+    flag: u8,
+    offset: usize,
+}
+
+/// The length of the attributes with which the `body` of a `COM_QUERY` begins. `None` if they end too early.
+pub(crate) fn attribute_bytes(body: &[u8]) -> Option<usize> {
+    let mut fields = Fields(body);
+    let (n_values, _n_sets) = (usize::try_from(fields.length()?).ok()?, fields.length()?);
+    if n_values > 0 {
+        let (nulls, _has_types) = (fields.bytes(n_values.div_ceil(8))?, fields.bytes(1)?);
+        let types = read_types(&mut fields, n_values, true)?;
+        read_values(&mut fields, n_values, nulls, types, true)?;
+    }
+    Some(body.len() - fields.0.len())
+}
+
+/// Two bytes for each value, and its name if the session has query attributes.
+fn read_types<'a>(fields: &mut Fields<'a>, n_values: usize, has_names: bool) -> Option<&'a [u8]> {
+    let start = fields.0;
+    for _ in 0..n_values {
+        fields.bytes(2)?;
+        if has_names {
+            fields.string()?;
+        }
+    }
+    Some(&start[..start.len() - fields.0.len()])
+}
+
+/// The first `n_values` values, as literals.
+fn read_values(
+    fields: &mut Fields<'_>,
+    n_values: usize,
+    nulls: &[u8],
+    types: &[u8],
+    has_names: bool,
+) -> Option<Vec<String>> {
+    let (mut types, mut values) = (Fields(types), Vec::new());
+    for value_idx in 0..n_values {
+        let &[column_type, flags] = read_types(&mut types, 1, has_names)?.first_chunk::<2>()?;
+        let is_null = nulls.get(value_idx / 8)? >> (value_idx % 8) & 1 != 0;
+        values.push(if is_null { "NULL".to_owned() } else { literal(column_type, flags & 0x80 != 0, fields)? });
+    }
+    Some(values)
 }
 
 /// Decodes a value of the binary protocol.

@@ -6,8 +6,8 @@ use std::mem;
 use crate::Violation;
 use crate::packet::{Header, MAX_PAYLOAD_BYTES, header, take};
 
-/// Enough for the NULL bitmap and the types of 65,535 parameters.
-pub(crate) const HEAD_BYTES: usize = 144 << 10;
+/// Enough for the NULL bitmap and the types of 65,535 parameters, with the empty names that query attributes add.
+pub(crate) const HEAD_BYTES: usize = 208 << 10;
 
 /// The beginning of a command, while it arrives.
 #[derive(Default)]

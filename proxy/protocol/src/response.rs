@@ -1,7 +1,9 @@
 //! Finds the end of a response. It keeps only the first bytes of a packet, and skips rows by their headers.
 
+use std::mem;
+
 use crate::Violation;
-use crate::packet::{Fields, HEADER_BYTES, Header, MAX_PAYLOAD_BYTES, code};
+use crate::packet::{Fields, HEADER_BYTES, Header, MAX_PAYLOAD_BYTES, code, header};
 
 /// The server's status flags.
 pub(crate) mod status {
@@ -17,6 +19,8 @@ const CLIENT_DEPRECATE_EOF: u32 = 1 << 24;
 /// The longest OK packet up to its number of warnings.
 const PREFIX_BYTES: usize = 23;
 const EOF_BYTES: usize = 5;
+/// MariaDB reports progress in ERR packets with this code.
+const PROGRESS: u16 = 0xffff;
 
 pub(crate) const MALFORMED: Violation = Violation("the server sent a malformed response");
 
@@ -42,8 +46,10 @@ enum Phase {
     ColumnsEnd,
     Rows,
     Prepared,
-    /// So many packets end the response.
-    Last(u64),
+    /// So many definitions and EOF packets end the response to `COM_STMT_PREPARE`.
+    Definitions(u64),
+    FieldList,
+    Statistics,
     #[default]
     Done,
 }
@@ -66,15 +72,18 @@ pub(crate) struct Response {
     /// Of the packet and its continuations so far.
     seen_bytes: usize,
     prefix: [u8; PREFIX_BYTES],
+    /// The beginning of a column definition, which [`Self::feed_and_extend`] passes on only as a whole.
+    definition: Vec<u8>,
 }
 
 impl Response {
     pub(crate) fn to(command: u8, body: &[u8], capabilities: u32) -> Self {
         let phase = match command {
             code::QUIT | code::CLOSE | code::LONG_DATA => Phase::Done,
-            code::FETCH | code::FIELD_LIST => Phase::Rows,
+            code::FETCH => Phase::Rows,
+            code::FIELD_LIST => Phase::FieldList,
             code::PREPARE => Phase::Prepared,
-            code::STATISTICS => Phase::Last(1),
+            code::STATISTICS => Phase::Statistics,
             _ => Phase::Result,
         };
         let may_open_cursor = command == code::EXECUTE && body.get(4).is_some_and(|flags| flags & 1 != 0);
@@ -115,11 +124,41 @@ impl Response {
         Ok(())
     }
 
+    /// Like [`Self::feed`], for a client that expects MariaDB's extended metadata from a server without it. Returns the
+    /// bytes for that client, in which each column definition has empty extended metadata.
+    pub(crate) fn feed_and_extend(&mut self, mut bytes: &mut [u8]) -> Result<Vec<u8>, Violation> {
+        let mut out = Vec::with_capacity(bytes.len());
+        while !bytes.is_empty() && !self.is_done() {
+            let is_definition = matches!(self.phase, Phase::Columns(_) | Phase::Definitions(_) | Phase::FieldList);
+            // Whole rows, the rest of a packet, or one byte of a header.
+            let n_bytes = self.complete_rows(bytes).max(self.missing_bytes).clamp(1, bytes.len());
+            let (piece, rest) = mem::take(&mut bytes).split_at_mut(n_bytes);
+            bytes = rest;
+            self.feed(piece)?;
+            if !is_definition {
+                out.extend_from_slice(piece);
+                continue;
+            }
+            self.definition.extend_from_slice(piece);
+            if self.definition.len() >= MAX_PAYLOAD_BYTES {
+                return Err(MALFORMED);
+            }
+            if self.is_between_packets() {
+                extend_definition(&mem::take(&mut self.definition), &mut out).ok_or(MALFORMED)?;
+            }
+        }
+        out.extend_from_slice(bytes);
+        Ok(out)
+    }
+
+    fn is_between_packets(&self) -> bool {
+        self.header.is_empty() && self.missing_bytes == 0 && self.seen_bytes == 0
+    }
+
     /// The fast path: how many bytes at the front are whole, ordinary rows.
     fn complete_rows(&self, bytes: &[u8]) -> usize {
-        let is_between_packets = self.header.is_empty() && self.missing_bytes == 0 && self.seen_bytes == 0;
         let mut rest = bytes;
-        if self.phase == Phase::Rows && is_between_packets && self.n_added_packets == 0 {
+        if self.phase == Phase::Rows && self.is_between_packets() && self.n_added_packets == 0 {
             while let [low, middle, high @ ..=0xfe, _, ..0xfe, ..] = *rest
                 && let Some(next) = rest.get(HEADER_BYTES + u32::from_le_bytes([low, middle, high, 0]) as usize..)
             {
@@ -136,12 +175,19 @@ impl Response {
         // A row begins with 0xfe if its first value has 16 MB or more.
         let is_short = self.seen_bytes < MAX_PAYLOAD_BYTES;
         Some(match (self.phase, fields.integer(1)) {
-            (_, Some(0xff)) => {
-                (self.outcome.error, self.outcome.n_affected_rows) = (Some(fields.integer(2)? as u16), None);
-                Phase::Done
-            }
-            (Phase::Result, Some(0)) | (Phase::Result | Phase::Rows, Some(0xfe)) if is_short => {
-                if self.on_status(fields)? & status::MORE_RESULTS == 0 { Phase::Done } else { Phase::Result }
+            (phase, Some(0xff)) => match fields.integer(2)? as u16 {
+                PROGRESS => phase,
+                code => {
+                    (self.outcome.error, self.outcome.n_affected_rows) = (Some(code), None);
+                    Phase::Done
+                }
+            },
+            (Phase::Result, Some(0)) | (Phase::Result | Phase::Rows | Phase::FieldList, Some(0xfe)) if is_short => {
+                if self.on_status(fields)? & status::MORE_RESULTS == 0 {
+                    Phase::Done
+                } else {
+                    Phase::Result
+                }
             }
             (Phase::Result, Some(0xfb)) => {
                 self.wants_file = true;
@@ -164,12 +210,13 @@ impl Response {
                 (self.outcome.n_columns, self.outcome.n_parameters) = (counts[0], counts[1] as usize);
                 match counts.iter().map(|count| count + u64::from(*count > 0 && self.has_eof_packets)).sum() {
                     0 => Phase::Done,
-                    n_packets => Phase::Last(n_packets),
+                    n_packets => Phase::Definitions(n_packets),
                 }
             }
             (Phase::ColumnsEnd | Phase::Prepared, _) => return None,
-            (Phase::Last(n_left @ 2..), _) => Phase::Last(n_left - 1),
-            (Phase::Last(_) | Phase::Done, _) => Phase::Done,
+            (Phase::Definitions(n_left @ 2..), _) => Phase::Definitions(n_left - 1),
+            (Phase::FieldList, _) => Phase::FieldList,
+            (Phase::Definitions(_) | Phase::Statistics | Phase::Done, _) => Phase::Done,
         })
     }
 
@@ -187,4 +234,20 @@ impl Response {
         self.outcome.status = Some(flags as u16);
         self.outcome.status
     }
+}
+
+/// Appends `packet`. If it is a column definition, an empty string follows its six names.
+fn extend_definition(packet: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let (&[.., sequence], payload) = packet.split_first_chunk::<HEADER_BYTES>()?;
+    if matches!(payload.first(), Some(0xfe | 0xff)) {
+        out.extend_from_slice(packet);
+        return Some(());
+    }
+    let mut rest = Fields(payload);
+    (0..6).try_for_each(|_| rest.string().map(drop))?;
+    out.extend(header(payload.len() + 1, sequence));
+    out.extend_from_slice(&payload[..payload.len() - rest.0.len()]);
+    out.push(0);
+    out.extend_from_slice(rest.0);
+    Some(())
 }

@@ -5,9 +5,11 @@ mod capture;
 mod command;
 mod transaction;
 
+use std::borrow::Cow;
 use std::mem;
 
 use crate::diagnostics::Diagnostics;
+use crate::handshake::ExtendedFlags;
 use crate::packet::code;
 use crate::prepared::{Statement, Statements};
 use crate::request::{Head, Tail};
@@ -33,6 +35,7 @@ pub enum Step {
 /// Follows the bytes of a connection in both directions, in pieces of any size.
 pub struct SessionTracker {
     capabilities: u32,
+    extended: ExtendedFlags,
     dialect: Dialect,
     head: Head,
     phase: Phase,
@@ -61,11 +64,11 @@ enum Phase {
 }
 
 impl SessionTracker {
-    /// Starts after the OK packet of a login. `capabilities` must not include compression, query attributes or
-    /// optional metadata.
+    /// Starts after the OK packet of a login. `capabilities` must not include compression or optional metadata.
     pub fn new(capabilities: u32, dialect: Dialect, database: Option<&[u8]>) -> Self {
         Self {
             capabilities,
+            extended: ExtendedFlags::empty(),
             dialect,
             head: Head::default(),
             phase: Phase::Idle,
@@ -82,6 +85,12 @@ impl SessionTracker {
         }
     }
 
+    /// Adds the capabilities of MariaDB that the client has negotiated. They must not include metadata caching.
+    #[must_use]
+    pub fn with_extended(self, extended: ExtendedFlags) -> Self {
+        Self { extended, ..self }
+    }
+
     /// Takes the status flags of a login's OK packet, which determine how the first statement is read.
     pub fn on_login(&mut self, status: u16) {
         self.transaction.on_status(status);
@@ -89,8 +98,16 @@ impl SessionTracker {
 
     /// Starts again after a successful `COM_CHANGE_USER`.
     pub fn change_user(&mut self, database: Option<&[u8]>) {
-        let former = mem::replace(self, Self::new(self.capabilities, self.dialect, database));
+        let former =
+            mem::replace(self, Self::new(self.capabilities, self.dialect, database).with_extended(self.extended));
         (self.option, self.statements.last_id) = (former.option, former.statements.last_id);
+    }
+
+    /// Takes note that the server has refused `COM_CHANGE_USER`, and returns whether the session goes on.
+    /// Only MariaDB continues with the former account and database, as after `COM_RESET_CONNECTION`.
+    pub fn survives_refused_user(&mut self) -> bool {
+        self.on_reset();
+        self.dialect == Dialect::MariaDb
     }
 
     /// Whether the server has answered all that it was sent. The head of the next command may have arrived in part.
@@ -142,13 +159,20 @@ impl SessionTracker {
         Ok(Step::Forward)
     }
 
-    /// Reads bytes from the server and patches them in place. All of them go to the client.
+    /// Reads bytes from the server, and returns what goes to the client. Usually it patches them in place.
     ///
     /// # Errors
     /// If they are no response to the command.
-    pub fn on_server(&mut self, bytes: &mut [u8]) -> Result<(), Violation> {
-        self.command.response.feed(bytes)?;
-        self.advance()
+    pub fn on_server<'a>(&mut self, bytes: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Violation> {
+        let expects_metadata = self.extended.contains(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
+        let to_client = if expects_metadata && self.dialect != Dialect::MariaDb {
+            Cow::Owned(self.command.response.feed_and_extend(bytes)?)
+        } else {
+            self.command.response.feed(bytes)?;
+            Cow::Borrowed(&*bytes)
+        };
+        self.advance()?;
+        Ok(to_client)
     }
 
     fn advance(&mut self) -> Result<(), Violation> {
@@ -236,7 +260,7 @@ pub struct Executed<'a> {
 }
 
 impl Executed<'_> {
-    /// The text, with parameters as literals. `None` above 64 KiB, or if a parameter was sent as long data.
+    /// The text, with parameters as literals. `None` above 64 KiB, for a bulk execution, or with long data.
     pub fn sql(&self) -> Option<Vec<u8>> {
         self.session.command.sql(&self.session.statements)
     }

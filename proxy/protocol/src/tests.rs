@@ -1,5 +1,6 @@
 //! What needs no server. `tests/cases/proxy_sessions/state` moves sessions between real ones.
 
+use crate::handshake::ExtendedFlags;
 use crate::packet::{Fields, MAX_PAYLOAD_BYTES, header};
 use crate::{Dialect, IdleTransactions, Pin, SessionTracker, Standby, Step, Untracked};
 
@@ -37,7 +38,7 @@ fn prepared(text: &str) -> SessionTracker {
     send(&mut session, &frame(&[b"\x16", text.as_bytes()].concat(), 0));
     let mut reply =
         [frame(&[0, 9, 0, 0, 0, 0, 0, n_parameters as u8, 0], 1), frame(b"\x03def", 2).repeat(n_parameters)].concat();
-    reply.chunks_mut(1).for_each(|byte| session.on_server(byte).unwrap());
+    reply.chunks_mut(1).for_each(|byte| drop(session.on_server(byte).unwrap()));
     assert_eq!(Fields(&reply[5..]).integer(4), Some(1));
     session
 }
@@ -109,6 +110,58 @@ fn a_sample_has_its_parameters() {
 }
 
 #[test]
+fn attributes_pass_unread_and_unchanged() {
+    let mut session = SessionTracker::new(1 << 27, Dialect::MySql, None);
+    // The string `'` and a NULL.
+    let attributes = b"\x03\x02\x01\x02\x01\xfe\0\x01a\x08\0\x01b\x01'";
+    let query = |text: &str| [&attributes[..], text.as_bytes()].concat();
+    assert_eq!(run(&mut session, &query("DO 1")), query("DO 1"));
+    assert_eq!(session.last_statement().unwrap().sql().unwrap(), b"DO 1");
+    assert_eq!(run(&mut session, b"\x03\0\x01KILL 5"), b"\x03\0\x01KILL  1005");
+    let long = query(&format!("DO '{}'; LOCK TABLES t READ", "x".repeat(crate::request::HEAD_BYTES)));
+    assert!(run(&mut session, &long) == long);
+    assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::TableLock));
+    assert!(session.on_client(&mut &frame(&attributes[..9], 0)[..], &mut Vec::new(), &|id| id).is_err());
+}
+
+#[test]
+fn a_bulk_execution_shares_the_types_of_a_single_one() {
+    let mut session = prepared("DELETE FROM t WHERE i = ?");
+    run(&mut session, &execute(1, &[0, 1, 1, 0, 5]));
+    assert_eq!(run(&mut session, b"\xfa\x01\0\0\0\0\0\0\x06"), b"\xfa\x09\0\0\0\0\0\0\x06");
+    session.switch(Standby::new(Dialect::MariaDb));
+    assert_eq!(run(&mut session, b"\xfa\x01\0\0\0\0\0\0\x07"), b"\xfa\0\0\0\0\x80\0\x01\0\0\x07");
+}
+
+#[test]
+fn a_progress_report_does_not_end_a_response() {
+    let mut session = session();
+    send(&mut session, &frame(b"\x03ALTER TABLE t FORCE", 0));
+    session.on_server(&mut frame(b"\xff\xff\xff\x01\x01\x02\0\0\0\0", 1)).unwrap();
+    assert!(!session.is_idle());
+    session.on_server(&mut frame(OK, 2)).unwrap();
+    assert!(session.last_statement().is_some());
+}
+
+#[test]
+fn extended_metadata_is_added_however_the_bytes_are_split() {
+    let response = |metadata: &[u8]| {
+        let definition = [&b"\x03def\0\0\0\x01a\0"[..], metadata, &[0x0c; 13]].concat();
+        // The row resembles a definition.
+        [frame(&[1], 1), frame(&definition, 2), frame(b"\x03def", 3), frame(&[0xfe, 0, 0, 2, 0, 0, 0], 4)].concat()
+    };
+    for read_bytes in 1..=response(b"").len() {
+        let mut session = session().with_extended(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
+        send(&mut session, &frame(b"\x03SELECT 'def' a", 0));
+        let mut output = Vec::new();
+        for chunk in response(b"").chunks_mut(read_bytes) {
+            output.extend_from_slice(&session.on_server(chunk).unwrap());
+        }
+        assert_eq!((output, session.is_idle()), (response(b"\0"), true), "{read_bytes}");
+    }
+}
+
+#[test]
 fn tables_are_found() {
     let mut session = session();
     run(
@@ -123,7 +176,7 @@ fn tables_are_found() {
 #[test]
 fn the_tail_of_a_long_command_is_read() {
     let mut session = session();
-    run(&mut session, format!("\x03DO '{}'; LOCK TABLES t READ", "\\'".repeat(100_000)).as_bytes());
+    run(&mut session, format!("\x03DO '{}'; LOCK TABLES t READ", "\\'".repeat(150_000)).as_bytes());
     assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::TableLock));
 }
 

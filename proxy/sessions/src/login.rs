@@ -11,6 +11,7 @@
 
 mod authenticator;
 mod challenge;
+mod comparison;
 mod error;
 mod identity;
 mod keys;
@@ -21,6 +22,7 @@ mod stream;
 mod tls;
 
 pub use authenticator::Authenticator;
+pub use comparison::Comparison;
 pub use error::{Error, Peer, Result};
 pub use identity::Identity;
 pub use server::{Connection, Server};

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     Recorder,
     error::{End, Result},
-    login::{Connection, Identity, Stream},
+    login::{self, Connection, Identity, Stream},
     socket::{COM_QUIT, Socket, error_packet},
     standby::StandbyConnection,
     ticket::Ticket,
@@ -53,7 +53,8 @@ pub(crate) struct Pump<'a> {
 impl<'a> Pump<'a> {
     pub(crate) fn new(ticket: &'a Ticket, side: Side, client: Stream, server: Connection, identity: Identity) -> Self {
         let mut protocol =
-            SessionTracker::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database());
+            SessionTracker::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database())
+                .with_extended(identity.login.extended);
         protocol.on_login(server.status);
         Self {
             ticket,
@@ -89,11 +90,11 @@ impl<'a> Pump<'a> {
         }
         let n_bytes = ready!(self.server.poll_read(cx, buffer))?;
         let was_idle = self.protocol.is_idle();
-        self.protocol.on_server(&mut buffer[..n_bytes])?;
+        let to_client = self.protocol.on_server(&mut buffer[..n_bytes])?;
         if self.protocol.has_read_connection_id() {
             self.ticket.claim([self.connection_id]);
         }
-        self.client.write(cx, &buffer[..n_bytes])?;
+        self.client.write(cx, &to_client)?;
         if !was_idle && self.protocol.is_idle() {
             self.ticket.shared.n_commands.fetch_add(1, Ordering::Relaxed);
             if let Some(recorder) = &mut self.recorder {
@@ -151,9 +152,14 @@ impl<'a> Pump<'a> {
             Ok(Step::ChangeUser(payload)) => {
                 let (client, server) = (&mut self.client.stream, &mut self.server.stream);
                 let authenticator = &self.ticket.shared.options.authenticator;
-                let status = authenticator.change_user(client, server, &mut self.identity, &payload).await?;
-                self.protocol.change_user(self.identity.database());
-                self.protocol.on_login(status);
+                match authenticator.change_user(client, server, &mut self.identity, &payload).await {
+                    Ok(status) => {
+                        self.protocol.change_user(self.identity.database());
+                        self.protocol.on_login(status);
+                    }
+                    Err(login::Error::Refused(_)) if self.protocol.survives_refused_user() => {}
+                    Err(error) => return Err(error.into()),
+                }
                 self.recorder = self.ticket.shared.options.recorder.as_ref().map(|create| create());
             }
             Ok(Step::Quit) => return Err(End::Quit),

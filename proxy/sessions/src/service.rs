@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Handle, Options, error::End, pump::Pump, registry::Shared, session::Session, socket::error_packet, ticket::Ticket,
+    Handle, Options, error::End, login::Comparison, pump::Pump, registry::Shared, session::Session,
+    socket::error_packet, ticket::Ticket,
 };
 
 /// Connections that have not logged in yet. Further ones wait in the kernel's backlog.
@@ -49,6 +50,8 @@ impl Service {
     pub fn run(self, drain: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Self { listener, shared, replaced } = self;
+            let Options { authenticator, source, target, .. } = &shared.options;
+            let _comparison = Comparison::start(authenticator.clone(), source.clone(), target.clone()).await;
             let logins = Arc::new(Semaphore::new(MAX_LOGINS));
             let mut tasks = JoinSet::new();
             loop {

@@ -88,9 +88,10 @@ impl Socket {
     /// Proves that an idle server still has the connection, and restarts its `wait_timeout`.
     pub(crate) async fn ping(&mut self) -> io::Result<()> {
         self.send(&COM_PING).await?;
-        let mut ok = [0; 11];
+        // With session tracking, the OK packet may also report changes of state.
+        let mut ok = vec![0; self.stream.read_u32_le().await? as usize & 0xff_ffff];
         self.stream.read_exact(&mut ok).await?;
-        if ok.starts_with(&[7, 0, 0, 1, 0]) { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+        if ok.starts_with(&[0]) { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! A session keeps its state, whenever it is captured or moved (`dm-proxy-protocol` on real servers).
 
+#[path = "state/capabilities.rs"]
+mod capabilities;
 #[path = "state/client.rs"]
 mod client;
 #[path = "state/moves.rs"]
@@ -29,6 +31,7 @@ async fn programs(source: &Server) -> Result<Programs> {
 async fn check(source: &Server, target: &Server) -> Result<()> {
     let (ports, stored) = ([source.port(), target.port()], programs(source).await?);
     spawn_blocking(move || stories::play_all(ports, &stored).and_then(|()| moves::check_all(ports))).await??;
+    spawn_blocking(move || capabilities::check_all(ports)).await??;
     source.execute_as_root(&["SET GLOBAL init_connect = 'SET time_zone = ''+05:00'', @tenant = 7'"]).await?;
     let initial = programs(source).await?;
     spawn_blocking(move || moves::state_of_the_login_returns(ports, &initial)).await??;

@@ -1,6 +1,7 @@
 //! The server's first packet (`Protocol::HandshakeV10`), and the capabilities that the proxy passes on.
 
-use crate::handshake::{CapabilityFlags as Flags, Plugin, fields::Fields};
+use crate::Dialect;
+use crate::handshake::{CapabilityFlags as Flags, ExtendedFlags, Plugin, fields::Fields};
 
 const PROTOCOL_VERSION: u8 = 10;
 
@@ -12,7 +13,7 @@ const PACKET_FORMAT: Flags = Flags::CLIENT_PROTOCOL_41
     .union(Flags::CLIENT_MULTI_RESULTS)
     .union(Flags::CLIENT_FOUND_ROWS);
 
-/// The set is fixed, so that a login does not depend on the other server being reachable.
+/// What the proxy can follow. Of these, it withholds each [`super::Feature`] that the other server lacks.
 const SUPPORTED: Flags = PACKET_FORMAT
     .union(Flags::CLIENT_LONG_PASSWORD)
     .union(Flags::CLIENT_LONG_FLAG)
@@ -26,7 +27,15 @@ const SUPPORTED: Flags = PACKET_FORMAT
     .union(Flags::CLIENT_PLUGIN_AUTH)
     .union(Flags::CLIENT_CONNECT_ATTRS)
     .union(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA)
-    .union(Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS);
+    .union(Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS)
+    .union(Flags::CLIENT_SESSION_TRACK)
+    .union(Flags::CLIENT_QUERY_ATTRIBUTES);
+
+/// Metadata caching is absent: it changes no result, and the other server could not know what a client has cached.
+const SUPPORTED_EXTENDED: ExtendedFlags = ExtendedFlags::MARIADB_CLIENT_PROGRESS
+    .union(ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS)
+    .union(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA)
+    .union(ExtendedFlags::MARIADB_CLIENT_BULK_UNIT_RESULTS);
 
 /// A server's greeting, reduced to what the proxy supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,24 +44,33 @@ pub struct Greeting {
     pub connection_id: u32,
     pub nonce: [u8; 20],
     pub capabilities: Flags,
+    /// MariaDB's own capabilities. Empty for the other products.
+    pub extended: ExtendedFlags,
     pub collation: u8,
     pub status: u16,
     pub plugin: Plugin,
 }
 
 impl Greeting {
-    /// Drops unsupported capabilities, which include all of MariaDB's extended ones.
+    /// Drops unsupported capabilities.
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[PROTOCOL_VERSION])?);
         let version = String::from_utf8_lossy(fields.string()).into_owned();
         let (connection_id, head, _filler) = (fields.u32()?, fields.bytes(8)?, fields.u8()?);
         let (low, collation, status, high) = (fields.u16()?, fields.u8()?, fields.u16()?, fields.u16()?);
-        let (_reserved, tail, _nul) = (fields.bytes(11)?, fields.bytes(12)?, fields.u8()?);
+        let (_reserved, extended, tail, _nul) = (fields.bytes(7)?, fields.u32()?, fields.bytes(12)?, fields.u8()?);
+        let capabilities = Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED;
+        let extended = if Dialect::of(&version) == Dialect::MariaDb {
+            decode_extended(capabilities, extended) & SUPPORTED_EXTENDED
+        } else {
+            ExtendedFlags::empty()
+        };
         Some(Self {
             version,
             connection_id,
             nonce: [head, tail].concat().try_into().ok()?,
-            capabilities: Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED,
+            capabilities,
+            extended,
             collation,
             status,
             plugin: Plugin::decode(fields.string()),
@@ -73,7 +91,8 @@ impl Greeting {
             &self.status.to_le_bytes(),
             &capabilities[2..],
             &[21],
-            &[0; 10],
+            &[0; 6],
+            &self.extended.bits().to_le_bytes(),
             &self.nonce[8..],
             &[0],
             self.plugin.name().as_bytes(),
@@ -86,4 +105,9 @@ impl Greeting {
     pub fn lacks(&self, session: Flags) -> Flags {
         (session & PACKET_FORMAT) - self.capabilities
     }
+}
+
+/// MariaDB and its clients clear `CLIENT_LONG_PASSWORD` to say that four bytes of the filler are capabilities.
+pub(super) fn decode_extended(capabilities: Flags, filler: u32) -> ExtendedFlags {
+    ExtendedFlags::from_bits_truncate(if capabilities.contains(Flags::CLIENT_LONG_PASSWORD) { 0 } else { filler })
 }

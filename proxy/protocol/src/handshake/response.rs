@@ -3,10 +3,14 @@
 
 use mysql_common::{constants::Command, io::BufMutExt};
 
-use crate::handshake::{CapabilityFlags as Flags, Greeting, Plugin, Proof, Secret, fields::Fields};
+use crate::handshake::{
+    CapabilityFlags as Flags, ExtendedFlags, Greeting, Plugin, Proof, Secret, fields::Fields, greeting::decode_extended,
+};
 
 /// Length of `Protocol::SSLRequest`, with which a complete response begins too.
 const PREAMBLE_LEN: usize = 32;
+/// MariaDB's capabilities end the preamble.
+const EXTENDED_OFFSET: usize = 28;
 const UTF8MB4_GENERAL_CI: u8 = 45;
 /// MariaDB's 128 characters of 4 bytes.
 const MAX_NAME_LEN: usize = 512;
@@ -18,6 +22,7 @@ const REQUIRED: Flags = Flags::CLIENT_PROTOCOL_41.union(Flags::CLIENT_SECURE_CON
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HandshakeResponse {
     pub capabilities: Flags,
+    pub extended: ExtendedFlags,
     pub collation: u16,
     pub user: Vec<u8>,
     /// Empty for none.
@@ -38,7 +43,8 @@ impl HandshakeResponse {
     pub fn decode(packet: &[u8], greeting: &Greeting) -> Option<Self> {
         let mut fields = Fields(packet);
         let claimed = Flags::from_bits_truncate(fields.u32()?);
-        let (max_packet_bytes, collation, _filler) = (fields.u32()?, fields.u8()?.into(), fields.bytes(23)?);
+        let (max_packet_bytes, collation, _filler) = (fields.u32()?, fields.u8()?.into(), fields.bytes(19)?);
+        let extended = decode_extended(claimed, fields.u32()?) & greeting.extended;
         let user = name(&mut fields)?;
         let is_lenenc = claimed.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA);
         let len = if is_lenenc { u8::try_from(fields.lenenc_int()?).ok()? } else { fields.u8()? };
@@ -47,7 +53,7 @@ impl HandshakeResponse {
         let (plugin, attributes) = decode_tail(fields, claimed);
         let proof = Proof { plugin, nonce: greeting.nonce.to_vec(), answer };
         let capabilities = claimed & greeting.capabilities;
-        let response = Self { capabilities, collation, user, database, proof, max_packet_bytes, attributes };
+        let response = Self { capabilities, extended, collation, user, database, proof, max_packet_bytes, attributes };
         capabilities.contains(REQUIRED).then_some(response)
     }
 
@@ -78,6 +84,7 @@ impl HandshakeResponse {
         let unwanted = Flags::CLIENT_CONNECT_WITH_DB | Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS;
         Self {
             capabilities: (self.capabilities | Flags::CLIENT_PLUGIN_AUTH) & (greeting.capabilities - unwanted),
+            extended: self.extended & greeting.extended,
             database: Vec::new(),
             proof: Proof { plugin, nonce: greeting.nonce.to_vec(), answer },
             ..self.clone()
@@ -88,6 +95,7 @@ impl HandshakeResponse {
     pub fn placeholder(greeting: &Greeting) -> Self {
         Self {
             capabilities: REQUIRED | Flags::CLIENT_PLUGIN_AUTH | (greeting.capabilities & Flags::CLIENT_SSL),
+            extended: ExtendedFlags::empty(),
             collation: UTF8MB4_GENERAL_CI.into(),
             user: b"dm-proxy-probe".to_vec(),
             database: Vec::new(),
@@ -111,7 +119,8 @@ impl HandshakeResponse {
     pub fn encode_preamble(&self) -> Vec<u8> {
         let mut packet = [self.capabilities.bits().to_le_bytes(), self.max_packet_bytes.to_le_bytes()].concat();
         packet.push(self.collation.try_into().unwrap_or(UTF8MB4_GENERAL_CI));
-        packet.resize(PREAMBLE_LEN, 0);
+        packet.resize(EXTENDED_OFFSET, 0);
+        packet.extend(self.extended.bits().to_le_bytes());
         packet
     }
 

@@ -8,8 +8,22 @@ use crate::handshake::{CapabilityFlags as Flags, *};
 const STORED: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
 
 fn greeting() -> Greeting {
-    let (version, capabilities, plugin) = ("8.4.0".to_owned(), Flags::all(), Plugin::CachingSha2);
-    let full = Greeting { version, connection_id: 9, nonce: [7; 20], capabilities, collation: 255, status: 2, plugin };
+    greeting_of("8.4.0", Flags::all(), 0)
+}
+
+fn greeting_of(version: &str, capabilities: Flags, extended: u32) -> Greeting {
+    let (version, extended, plugin) =
+        (version.to_owned(), ExtendedFlags::from_bits_truncate(extended), Plugin::CachingSha2);
+    let full = Greeting {
+        version,
+        connection_id: 9,
+        nonce: [7; 20],
+        capabilities,
+        extended,
+        collation: 255,
+        status: 2,
+        plugin,
+    };
     Greeting::decode(&full.encode()).unwrap()
 }
 
@@ -29,10 +43,33 @@ fn response() -> HandshakeResponse {
 #[test]
 fn client_cannot_claim_what_was_not_offered() {
     let negotiated = HandshakeResponse::decode(&response().encode(), &greeting()).unwrap().capabilities;
-    let unsupported = Flags::CLIENT_COMPRESS | Flags::CLIENT_SESSION_TRACK | Flags::CLIENT_QUERY_ATTRIBUTES;
+    let unsupported = Flags::CLIENT_COMPRESS | Flags::CLIENT_OPTIONAL_RESULTSET_METADATA;
     assert!(!negotiated.intersects(unsupported));
     let old = Greeting { capabilities: negotiated - Flags::CLIENT_DEPRECATE_EOF - Flags::CLIENT_SSL, ..greeting() };
     assert_eq!(old.lacks(negotiated), Flags::CLIENT_DEPRECATE_EOF);
+}
+
+#[test]
+fn only_what_the_other_server_lacks_is_lost() {
+    let of_mariadb = Flags::from_bits_truncate(0x81ff_f7fe);
+    let (old, new) =
+        (greeting_of("10.11.19-MariaDB", of_mariadb, 0x1d), greeting_of("11.8.9-MariaDB", of_mariadb, 0x3d));
+    let (mysql, tidb) = (greeting(), greeting_of("8.0.11-TiDB", Flags::from_bits_truncate(0x051b_a6af), 0));
+    assert_eq!(Feature::lost(&old, &new), []);
+    assert_eq!(Feature::lost(&new, &old), [Feature::BulkUnitResults]);
+    assert_eq!(Feature::lost(&old, &mysql), [Feature::BulkExecution]);
+    assert_eq!(Feature::lost(&mysql, &old), [Feature::QueryAttributes]);
+    assert_eq!(Feature::lost(&mysql, &tidb), [Feature::QueryAttributes, Feature::SessionTracking]);
+    assert_eq!([Feature::emptied(&old, &new), Feature::emptied(&old, &tidb)], [None, Some(Feature::ExtendedMetadata)]);
+
+    let mut client = response();
+    (client.capabilities, client.extended) = (of_mariadb, ExtendedFlags::all());
+    let mut offer = old;
+    let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
+    assert_eq!((session.extended.bits(), Feature::obstacle(&session, &mysql)), (0x0d, Some(Feature::BulkExecution)));
+    Feature::BulkExecution.withhold(&mut offer);
+    let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
+    assert_eq!((session.extended.bits(), Feature::obstacle(&session, &mysql)), (0x09, None));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{Phase, SessionTracker, Transaction};
 use crate::diagnostics::Diagnostics;
 use crate::link::MAX_EXCHANGE_BYTES;
 use crate::packet::{self, Fields, code};
-use crate::prepared::{Definition, Statements};
+use crate::prepared::{self, Definition, Statements};
 use crate::request::{HEAD_BYTES, Tail};
 use crate::response::{Response, status};
 use crate::sql::{self, Effects, Kind, Scanner, Trace};
@@ -18,9 +18,12 @@ const MAX_SAMPLE_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct Command {
+    /// A bulk execution counts as `COM_STMT_EXECUTE`; `head` keeps its own code.
     pub(super) code: u8,
-    /// The payload, or its beginning.
+    /// The payload or its beginning, without the attributes of a query.
     head: Vec<u8>,
+    /// Those attributes, unless they are [`packet::NO_ATTRIBUTES`].
+    attributes: Vec<u8>,
     /// The length of the first packet, as the client sent it.
     packet_bytes: usize,
     /// The client's id of the prepared statement that the command creates, uses or removes; otherwise 0.
@@ -37,6 +40,16 @@ pub(super) struct Command {
 impl Command {
     fn is_complete(&self) -> bool {
         self.packet_bytes <= HEAD_BYTES
+    }
+
+    fn detach_attributes(&mut self) -> Result<(), Violation> {
+        let n_bytes = prepared::attribute_bytes(&self.head[1..])
+            .ok_or(Violation("the client sent query attributes that are malformed or too long"))?;
+        let attributes = self.head.drain(1..=n_bytes);
+        if attributes.as_slice() != packet::NO_ATTRIBUTES {
+            self.attributes = attributes.collect();
+        }
+        Ok(())
     }
 
     pub(super) fn on_tail(&mut self, payload: &[u8]) {
@@ -82,6 +95,11 @@ impl SessionTracker {
     ) -> Result<(), Violation> {
         let id = Fields(&head[1..]).integer(4).ok_or(Violation("the client sent a command without its id"));
         let mut command = Command { code: head[0], head, packet_bytes, ..Command::default() };
+        match command.code {
+            code::BULK_EXECUTE => command.code = code::EXECUTE,
+            code::QUERY if packet::has_attributes(self.capabilities) => command.detach_attributes()?,
+            _ => {}
+        }
         match command.code {
             code::QUERY | code::PREPARE => self.examine_text(&mut command),
             code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH => {
@@ -130,7 +148,8 @@ impl SessionTracker {
 
     fn examine_text(&mut self, command: &mut Command) {
         let (text, escapes, mut scanner) = (&command.head[1..], self.transaction.escapes(), self.scanner());
-        let definition = || Definition { text: text.to_vec(), escapes, ..Definition::default() };
+        let has_attributes = packet::has_attributes(self.capabilities);
+        let definition = || Definition { text: text.to_vec(), escapes, has_attributes, ..Definition::default() };
         if command.code == code::PREPARE {
             (command.statement_id, command.definition) = (self.statements.next_id(), Some(definition()));
         }
@@ -204,13 +223,20 @@ impl SessionTracker {
         command.response = Response::to(command.code, body, self.capabilities);
         command.response.client_statement_id = command.statement_id;
         self.phase = Phase::Receiving;
+        let own_attributes = mem::take(&mut command.attributes);
+        let is_counted = command.code == code::QUERY && packet::has_attributes(self.capabilities);
+        let attributes =
+            if is_counted && own_attributes.is_empty() { packet::NO_ATTRIBUTES } else { &own_attributes[..] };
         if !command.is_complete() {
-            self.phase = Phase::Sending(Tail::after(&command.head, command.packet_bytes, to_server));
-        } else if command.code == code::QUERY && self.diagnostics.concern(&command.effects) {
+            let head = [&command.head[..1], attributes, body].concat();
+            self.phase = Phase::Sending(Tail::after(&head, command.packet_bytes, to_server));
+        } else if command.code != code::QUERY {
+            packet::command(command.head[0], body, to_server);
+        } else if self.diagnostics.concern(&command.effects) {
             let text = self.diagnostics.substitute(body, &command.effects, self.transaction.escapes());
-            packet::command(code::QUERY, &text, to_server);
+            packet::query(attributes, &text, to_server);
         } else {
-            packet::command(command.code, body, to_server);
+            packet::query(attributes, body, to_server);
         }
         self.advance()
     }
@@ -220,11 +246,7 @@ impl SessionTracker {
         let has_succeeded = outcome.error.is_none();
         match command {
             code::SET_OPTION if has_succeeded => self.option = self.command.head.get(1..3).map(<[u8]>::to_vec),
-            code::RESET_CONNECTION if has_succeeded => {
-                (self.transaction, self.diagnostics) = (Transaction::default(), Diagnostics::default());
-                self.statements.clear();
-                self.footprint.0.retain(|trace| matches!(trace, Trace::Table(..) | Trace::Role));
-            }
+            code::RESET_CONNECTION if has_succeeded => self.on_reset(),
             _ => {}
         }
         if matches!(command, code::QUERY | code::EXECUTE) || !has_succeeded {
@@ -236,6 +258,12 @@ impl SessionTracker {
             self.command.head = Vec::new();
         }
         self.record_statement()
+    }
+
+    pub(super) fn on_reset(&mut self) {
+        (self.transaction, self.diagnostics) = (Transaction::default(), Diagnostics::default());
+        self.statements.clear();
+        self.footprint.0.retain(|trace| matches!(trace, Trace::Table(..) | Trace::Role));
     }
 
     fn record_effects(&mut self) {

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Greeting, HandshakeResponse, Proof, Secret};
+use dm_proxy_protocol::handshake::{CapabilityFlags, Feature, Greeting, HandshakeResponse, Proof, Secret};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -31,6 +31,8 @@ struct Shared {
     keys: Keys,
     /// The name and the value of the connection attribute that every login gets.
     mark: OnceLock<(&'static str, String)>,
+    /// Set once both servers have answered.
+    withheld: OnceLock<Vec<Feature>>,
 }
 
 impl Authenticator {
@@ -43,7 +45,8 @@ impl Authenticator {
             ClientTls::SelfSigned => Some(tls::self_signed()?),
             ClientTls::Certificate(config) => Some(config),
         };
-        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new(), mark: OnceLock::new() })))
+        let (mark, withheld) = (OnceLock::new(), OnceLock::new());
+        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new(), mark, withheld })))
     }
 
     /// Adds this connection attribute to all later logins. Only the first call has an effect.
@@ -64,6 +67,11 @@ impl Authenticator {
     /// For each user name, the newest `mysql_native_password` login that cannot be repeated without the account's hash.
     pub fn unknown_logins(&self) -> Vec<(Vec<u8>, Proof)> {
         self.0.keys.keyring().unknown_logins()
+    }
+
+    /// Keeps `features` from the clients that log in from now on. Only the first call counts.
+    pub(super) fn withhold(&self, features: Vec<Feature>) {
+        self.0.withheld.get_or_init(|| features);
     }
 
     /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client
@@ -130,7 +138,7 @@ impl Authenticator {
     /// Relays a `COM_CHANGE_USER`, whose `payload` the caller has read and not forwarded. Returns the status flags.
     ///
     /// # Errors
-    /// As [`accept`](Self::accept). The caller must close the session, because servers differ in what remains of it.
+    /// As [`accept`](Self::accept). The caller must close the session, unless MariaDB has refused the login.
     pub async fn change_user(
         &self,
         client: &mut Stream,
@@ -159,6 +167,9 @@ impl Authenticator {
         on_response: impl FnOnce(),
     ) -> Result<(Stream, HandshakeResponse)> {
         let peer = Peer::Client;
+        for feature in self.0.withheld.get().into_iter().flatten() {
+            feature.withhold(&mut offer);
+        }
         let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
         let certificate = self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
         offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
@@ -186,6 +197,9 @@ impl Authenticator {
 
 async fn repeat(original: &HandshakeResponse, secret: &Secret, server: &Server) -> Result<Connection> {
     let greeted = Greeted::open(server).await?;
+    if let Some(feature) = Feature::obstacle(original, &greeted.greeting) {
+        return greeted.abandon(Error::Feature(feature)).await;
+    }
     let lacking = greeted.greeting.lacks(original.capabilities);
     let tls =
         if lacking.is_empty() { greeted.tls_for(original.capabilities) } else { Err(Error::Capabilities(lacking)) };

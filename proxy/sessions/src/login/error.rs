@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Plugin};
+use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Feature, Plugin};
 
 const ER_HANDSHAKE_ERROR: u16 = 1043;
 /// `ER_ACCOUNT_HAS_BEEN_LOCKED` of MySQL and TiDB, and of MariaDB.
@@ -35,6 +35,10 @@ pub enum Error {
     NoRsaKey,
     #[error("the server lacks protocol features that the session uses: {0:?}")]
     Capabilities(CapabilityFlags),
+    #[error(
+        "the server lacks {0}, which the client negotiated while that server was unreachable; reconnect the client"
+    )]
+    Feature(Feature),
     #[error("the client's login did not reveal its password; add the account to dm-proxy's --password-file")]
     PasswordUnknown,
     #[error("dm-proxy cannot log in with the plugin {0}; use caching_sha2_password or mysql_native_password")]

@@ -80,11 +80,16 @@ impl<'a> Greeted<'a> {
 
     /// Fails with `error`, after completing the handshake: see [`Challenge::finish`].
     pub(crate) async fn abandon<T>(self, error: Error) -> Result<T> {
+        self.decline().await;
+        Err(error)
+    }
+
+    /// Completes the handshake with a login that the server denies.
+    pub(crate) async fn decline(self) {
         let login = HandshakeResponse::placeholder(&self.greeting);
         let tls = self.tls_for(login.capabilities).unwrap_or_default();
         if let Ok(mut connection) = self.respond(&login, tls).await {
             Challenge::new(&mut connection.stream, &login.proof).finish().await;
         }
-        Err(error)
     }
 }

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_proxy_gate::Side;
+use dm_tests::ServerKind;
 use futures::{StreamExt as _, stream};
 use mysql_async::{ChangeUserOpts, Conn, prelude::Queryable};
 use tokio::{
@@ -25,6 +26,10 @@ pub(super) async fn check_all(servers: &Servers) -> Result<()> {
         assert_eq!(port(&mut conn).await?, servers.target.port());
     }
     standby_follows_reset_and_change_of_user(servers).await?;
+    batch_is_one_command_if_both_servers_allow_it(servers).await?;
+    if servers.source.version().kind == ServerKind::MariaDb {
+        session_survives_a_refused_change_of_user(servers).await?;
+    }
     kill_finds_a_moved_session(servers).await?;
     kill_through_another_proxy_spares_strangers(servers).await?;
     pipeline_is_split_after_the_commit(servers).await
@@ -58,6 +63,33 @@ async fn standby_follows_reset_and_change_of_user(servers: &Servers) -> Result<(
         let expected = (true, account.to_owned(), "shop".to_owned(), servers.target.port());
         assert_eq!(expected, value(conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?);
     }
+    Ok(())
+}
+
+async fn batch_is_one_command_if_both_servers_allow_it(servers: &Servers) -> Result<()> {
+    let has_bulk = [&servers.source, &servers.target].iter().all(|server| server.version().kind == ServerKind::MariaDb);
+    let proxy = servers.proxy().await?;
+    let mut conn = proxy.session("DO 1").await?;
+    for has_moved in [false, true] {
+        if has_moved {
+            proxy.move_to(Side::Target).await?;
+        }
+        conn.exec_batch("INSERT INTO notes VALUES (?)", [("batch",); 3]).await?;
+        assert_eq!(conn.affected_rows(), if has_bulk { 3 } else { 1 });
+        conn.query_drop("DELETE FROM notes WHERE body = 'batch'").await?;
+        assert_eq!(conn.affected_rows(), 3);
+    }
+    Ok(())
+}
+
+async fn session_survives_a_refused_change_of_user(servers: &Servers) -> Result<()> {
+    let proxy = servers.proxy().await?;
+    let mut conn = proxy.session("SET @a = 1; LOCK TABLES notes READ").await?;
+    let wrong = ChangeUserOpts::new().with_user(Some("clerk".into())).with_pass(Some("wrong".into()));
+    assert!(conn.change_user(wrong).await.is_err());
+    proxy.move_to(Side::Target).await?;
+    let expected = (true, "app@%".to_owned(), "shop".to_owned(), servers.target.port());
+    assert_eq!(expected, value(&mut conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use anyhow::Result;
-use dm_proxy_sessions::login::{self, Authenticator, ClientTls, Error, Identity, ServerTls, Stream};
+use dm_proxy_sessions::login::{self, Authenticator, ClientTls, Comparison, Error, Identity, ServerTls, Stream};
 use dm_tests::{
     certificates::{Authority, Signed},
     server::{Server, ServerOptions, Version},
@@ -114,6 +114,9 @@ impl Front {
         let (front, listener) = (self.clone(), TcpListener::bind("127.0.0.1:0").await?);
         let port = listener.local_addr()?.port();
         let login = tokio::spawn(async move {
+            if let Some(target) = &target {
+                Comparison::start(front.authenticator.clone(), front.source.clone(), target.clone()).await;
+            }
             let (socket, _) = listener.accept().await.unwrap();
             let (client, mut server, identity) =
                 front.authenticator.accept(socket, &front.source, |id| id, || {}).await?;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use dm_proxy_protocol::handshake::{
-    CapabilityFlags, FAST_AUTH, FULL_AUTH, Greeting, HandshakeResponse, Plugin, Secret,
+    CapabilityFlags, ExtendedFlags, FAST_AUTH, FULL_AUTH, Greeting, HandshakeResponse, Plugin, Secret,
 };
 use dm_proxy_sessions::login::{Error, Identity, ServerTls};
 use dm_tests::server::{Server, Version};
@@ -94,8 +94,16 @@ async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
 #[tokio::test]
 async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<()> {
     let (version, capabilities, plugin) = ("8.4.0".into(), CapabilityFlags::all(), Plugin::CachingSha2);
-    let greeting =
-        Greeting { version, connection_id: 1, nonce: [7; 20], capabilities, collation: 45, status: 2, plugin };
+    let greeting = Greeting {
+        version,
+        connection_id: 1,
+        nonce: [7; 20],
+        capabilities,
+        extended: ExtendedFlags::empty(),
+        collation: 45,
+        status: 2,
+        plugin,
+    };
     let greeting = &greeting.encode()[..];
     let scripts: [(&[&[u8]], &str); 8] = [
         (&[], "connection to the server failed"),

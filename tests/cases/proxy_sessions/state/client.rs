@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_proxy_protocol::handshake::ExtendedFlags;
 use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Pin, Programs, SessionTracker, Standby, Step};
 use futures::FutureExt;
 
@@ -12,6 +13,8 @@ pub(super) const DEPRECATE_EOF: u32 = 1 << 24;
 pub(super) const MAX_PAYLOAD_BYTES: usize = 0xff_ffff;
 /// Protocol 4.1 with plugins, transactions, multi-statements and several results.
 const CAPABILITIES: u32 = 0x000f_a205;
+/// MariaDB reads its own capabilities only without this flag.
+const LONG_PASSWORD: u32 = 1;
 
 struct Socket(TcpStream);
 
@@ -28,15 +31,18 @@ impl Link for Socket {
 
 impl Socket {
     /// The account has no password.
-    fn log_in(port: u16, user: &str, capabilities: u32) -> Result<(Self, Dialect)> {
+    fn log_in(port: u16, user: &str, capabilities: u32, extended: ExtendedFlags) -> Result<(Self, Dialect)> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(120)))?;
         let dialect = Dialect::of(&String::from_utf8_lossy(&read_packet(&mut stream)?.1[1..]));
+        let extended = if dialect == Dialect::MariaDb { extended.bits() } else { 0 };
+        let capabilities = if extended == 0 { capabilities } else { capabilities & !LONG_PASSWORD };
         let login = [
             &capabilities.to_le_bytes()[..],
             &[0, 0, 0, 64, 45],
-            &[0; 23],
+            &[0; 19],
+            &extended.to_le_bytes(),
             user.as_bytes(),
             b"\0\0mysql_native_password\0",
         ];
@@ -62,11 +68,20 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn connect(ports: [u16; 2], user: &str, more_capabilities: u32) -> Result<Self> {
+        Self::connect_extended(ports, user, more_capabilities, ExtendedFlags::empty())
+    }
+
+    pub(super) fn connect_extended(
+        ports: [u16; 2],
+        user: &str,
+        more_capabilities: u32,
+        extended: ExtendedFlags,
+    ) -> Result<Self> {
         let capabilities = CAPABILITIES | more_capabilities;
-        let (active, from) = Socket::log_in(ports[0], user, capabilities)?;
-        let (other, to) = Socket::log_in(ports[1], user, capabilities)?;
+        let (active, from) = Socket::log_in(ports[0], user, capabilities, extended)?;
+        let (other, to) = Socket::log_in(ports[1], user, capabilities, extended)?;
         Ok(Self {
-            session: SessionTracker::new(capabilities, from, None),
+            session: SessionTracker::new(capabilities, from, None).with_extended(extended),
             dialects: [from, to],
             sockets: [active, other],
             standby: Standby::new(to),
@@ -76,7 +91,7 @@ impl Client {
     /// Returns the packets of the response.
     pub(super) fn run(&mut self, payload: &[u8]) -> Result<Vec<Vec<u8>>> {
         let (request, socket) = (frame(payload, 0), &mut self.sockets[0]);
-        let (mut input, mut output, mut response) = (&request[..], Vec::new(), Vec::new());
+        let (mut input, mut output, mut response) = (&request[..], Vec::new(), Vec::<u8>::new());
         while !input.is_empty() {
             if self.session.on_client(&mut input, &mut output, &|id| id)? == Step::Prelude {
                 finish(self.session.prelude(socket, &mut output))?;
@@ -84,12 +99,12 @@ impl Client {
         }
         socket.0.write_all(&output)?;
         while !self.session.is_idle() {
-            let offset = response.len();
-            ensure!(finish(socket.receive(&mut response))? > 0, "the server closed the connection");
-            let (front, last) = response[offset..].split_last_mut().map(|(last, front)| (front, last)).unwrap();
-            self.session.on_server(front)?;
+            let mut received = Vec::new();
+            ensure!(finish(socket.receive(&mut received))? > 0, "the server closed the connection");
+            let (front, last) = received.split_last_mut().map(|(last, front)| (front, last)).unwrap();
+            response.extend_from_slice(&self.session.on_server(front)?);
             ensure!(!self.session.is_idle(), "the session is idle before the response has ended");
-            self.session.on_server(std::slice::from_mut(last))?;
+            response.extend_from_slice(&self.session.on_server(std::slice::from_mut(last))?);
         }
         let (mut rest, mut packets) = (&response[..], Vec::new());
         while !rest.is_empty() {

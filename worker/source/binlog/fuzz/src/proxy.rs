@@ -7,6 +7,7 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use dm_proxy_protocol::handshake::ExtendedFlags;
 use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Programs, SessionTracker, Standby, Step};
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
@@ -17,8 +18,12 @@ pub fn run(input: &[u8]) {
 }
 
 fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
-    let capabilities = u32::from(input.starts_with(b"\n")) << 24;
-    let (mut session, mut standby) = (SessionTracker::new(capabilities, Dialect::MariaDb, None), Standby::new(Dialect::MySql));
+    // Empty lines at the start add CLIENT_DEPRECATE_EOF, extended metadata and query attributes, in that order.
+    let capabilities = u32::from(input.starts_with(b"\n")) << 24 | u32::from(input.starts_with(b"\n\n\n")) << 27;
+    let mut extended = ExtendedFlags::empty();
+    extended.set(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA, input.starts_with(b"\n\n"));
+    let mut session = SessionTracker::new(capabilities, Dialect::MariaDb, None).with_extended(extended);
+    let mut standby = Standby::new(Dialect::MySql);
     let (mut server, mut programs, mut output) = (Server::default(), Programs::default(), Vec::new());
     server.has_eof_packets = capabilities == 0;
     for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32) {
@@ -39,8 +44,9 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
                 }
             }
         }
-        from_server.chunks_mut(read_bytes).try_for_each(|chunk| session.on_server(chunk))?;
-        output.extend(from_server);
+        for chunk in from_server.chunks_mut(read_bytes) {
+            output.extend_from_slice(&session.on_server(chunk)?);
+        }
         output.extend(session.last_statement().and_then(|statement| statement.sql()).unwrap_or_default());
         match kind {
             b'v' => server.value = data.iter().copied().take(40).collect(),
@@ -86,7 +92,7 @@ impl Link for Server {
         } else if n_columns > 0 {
             let (column_type, value) =
                 self.value.split_first().filter(|_| count(b"LAST_INSERT") == 0).unwrap_or((&8, b"1"));
-            let columns = frame(&[&[0; 13][..], &[*column_type, 0, 0]].concat()).repeat(n_columns);
+            let columns = frame(&[&[0; 13][..], &[*column_type, 0, 0, 0, 0, 0]].concat()).repeat(n_columns);
             let row = [&[value.len() as u8], value].concat().repeat(n_columns);
             [frame(&[n_columns as u8]), columns, eof, frame(&row), frame(EOF)].concat()
         } else {
