@@ -106,7 +106,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
     let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
-    let recording = Recording::start().context("start a thread")?;
+    let recording = Recording::start(!flags.no_workload && store.has_lost_statements()).context("start a thread")?;
     let tls = cluster_tls(flags)?;
     let Ports { application: listener, status: status_listener, is_successor } = open_ports(flags, store).await?;
     let offer = Offer::new(&listener, status_listener.as_ref())?;
@@ -139,6 +139,9 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         }
     };
     let recorder = (!flags.no_workload).then(|| recording.recorders());
+    if recorder.is_some() {
+        store.note_recording();
+    }
     let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
     let (orders, inbox) = mpsc::channel(INBOX);
     let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.clone(), is_exposed });

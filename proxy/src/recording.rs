@@ -11,7 +11,7 @@ use std::{
 use anyhow::Result;
 use dm_proxy_protocol::SessionTracker;
 use dm_proxy_sessions::Recorder;
-use dm_workload::{Form, Sample, Sampler, Settings, Shape, Sql, Workload};
+use dm_workload::{Form, Recorded, Sample, Sampler, Settings, Shape, Sql, Workload};
 use flate2::{Compression, write::GzEncoder};
 use tokio::sync::{mpsc, oneshot};
 
@@ -45,9 +45,10 @@ struct SessionRecorder {
 }
 
 impl Recording {
-    pub(crate) fn start() -> io::Result<Self> {
+    /// `follows_restart`: an earlier process has taken its statements with it, which every export then says.
+    pub(crate) fn start(follows_restart: bool) -> io::Result<Self> {
         let (queue, jobs) = mpsc::channel(QUEUE);
-        thread::Builder::new().name("workload".to_owned()).spawn(|| work(jobs))?;
+        thread::Builder::new().name("workload".to_owned()).spawn(move || work(jobs, follows_restart))?;
         Ok(Self { sampler: Arc::default(), queue })
     }
 
@@ -86,8 +87,8 @@ impl Recorder for SessionRecorder {
     }
 }
 
-fn work(mut jobs: mpsc::Receiver<Job>) {
-    let mut workload = Workload::default();
+fn work(mut jobs: mpsc::Receiver<Job>, follows_restart: bool) {
+    let (mut workload, started_at) = (Workload::default(), Instant::now());
     while let Some(job) = jobs.blocking_recv() {
         match job {
             Job::Record { sql: None, n_calls, .. } => workload.omit(n_calls),
@@ -98,13 +99,16 @@ fn work(mut jobs: mpsc::Receiver<Job>) {
                 workload.record(&String::from_utf8_lossy(&database), sample, n_calls);
                 thread::sleep((began.elapsed() * REST).min(MAX_REST));
             }
-            Job::Export(reply) => drop(reply.send(encode(&workload))),
+            Job::Export(reply) => {
+                let period_ms = started_at.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
+                drop(reply.send(encode(&Recorded { workload: workload.clone(), period_ms, follows_restart })));
+            }
         }
     }
 }
 
-fn encode(workload: &Workload) -> io::Result<Vec<u8>> {
+fn encode(recorded: &Recorded) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(&serde_json::to_vec(workload)?)?;
+    encoder.write_all(&serde_json::to_vec(recorded)?)?;
     encoder.finish()
 }

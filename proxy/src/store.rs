@@ -25,6 +25,8 @@ use tracing::{error, warn};
 use crate::flags::Flags;
 
 const SIDE_FILE: &str = "side";
+/// Empty. It exists once a process has recorded statements.
+const RECORDED_FILE: &str = "recorded";
 const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Shared by the processes that follow each other with one task, host and `--listen`.
@@ -93,6 +95,18 @@ impl Store {
     /// Where a running process waits for its successor. The real path may exceed the 107 bytes of a socket's address.
     pub(crate) fn socket_path(&self) -> String {
         format!("/proc/self/fd/{}/handover", self.directory.as_raw_fd())
+    }
+
+    /// Whether an earlier process has recorded statements, which were only in its memory.
+    pub(crate) fn has_lost_statements(&self) -> bool {
+        self.path.join(RECORDED_FILE).exists()
+    }
+
+    /// Lets the next process know that this one records statements.
+    pub(crate) fn note_recording(&self) {
+        if let Err(error) = File::create(self.path.join(RECORDED_FILE)) {
+            warn!(path = %self.path.display(), %error, "the check of statements will not learn of a restart");
+        }
     }
 
     /// A file that cannot be read counts as none, which is always safe.

@@ -22,6 +22,7 @@ async fn from_mariadb_to_mysql() -> Result<()> {
     findings::mysql_refuses_what_mariadb_accepts(&shop).await?;
     findings::of_every_pair(&shop).await?;
     coverage::digests_without_values_reveal_only_refusals(&shop).await?;
+    coverage::a_general_log_has_only_the_applications_statements(&shop).await?;
     findings::uuid_has_become_text(&shop).await
 }
 

@@ -43,6 +43,8 @@ pub(crate) async fn read(source: &Source, server: &mut Inspector, tally: &mut Ta
         let (sql, form) = match () {
             () if digest.is_empty() => return workload.omit(n_calls),
             () if database.is_empty() && is_own(&digest, &sample) => return,
+            // DM's sessions configure themselves, too.
+            () if database.is_empty() && ["SET ", "START "].iter().any(|verb| digest.starts_with(verb)) => return,
             () if is_complete == "1" && !sample.is_empty() => (sample, Form::Complete),
             () => (digest.clone(), Form::of_digest(&digest, limit_bytes)),
         };

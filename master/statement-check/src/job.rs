@@ -11,7 +11,7 @@ use dm_config::task::throttle::Throttle;
 use dm_cutover::{Address, Inventory, Migration, proof::TaskStatus};
 use dm_model::{SourceId, TaskName, UnixMillis};
 use dm_statement::verdict::Report;
-use dm_workload::Workload;
+use dm_workload::{Recorded, Workload};
 use flate2::read::GzDecoder;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -100,23 +100,32 @@ impl Job {
 /// Reads the `workload` of a request: gzipped JSON. `None` if it is malformed or too large; the parser's message is
 /// dropped, because it can quote a value.
 pub fn decode_log(bytes: &[u8]) -> Option<Workload> {
-    let json = GzDecoder::new(bytes).take(dm_proto::MAX_MESSAGE_BYTES as u64);
-    serde_json::from_reader(BufReader::new(json)).ok()
+    serde_json::from_reader(unzip(bytes)).ok()
 }
 
-/// Merges the answers of the proxies, which are given by name and in the format of [`decode_log`].
+/// Merges the answers of the proxies, which are given by name. Each is a [`Recorded`] as gzipped JSON.
 pub fn decode_proxied(mut answers: Vec<(String, Option<impl AsRef<[u8]>>)>) -> Proxied {
     answers.sort_by(|a, b| a.0.cmp(&b.0));
     let mut proxied = Proxied::default();
     for (name, answer) in answers {
-        match answer.and_then(|bytes| decode_log(bytes.as_ref())) {
-            Some(workload) if workload.n_calls() == 0 => {}
-            Some(workload) => {
-                proxied.workload.merge(&workload);
-                proxied.names.push(name);
-            }
-            None => proxied.silent.push(name),
+        let recorded: Option<Recorded> = answer.and_then(|bytes| serde_json::from_reader(unzip(bytes.as_ref())).ok());
+        let Some(Recorded { workload, period_ms, follows_restart }) = recorded else {
+            proxied.silent.push(name);
+            continue;
+        };
+        let period = Duration::from_millis(period_ms);
+        if follows_restart {
+            proxied.restarted.push((name.clone(), period));
+        }
+        if workload.n_calls() > 0 {
+            proxied.workload.merge(&workload);
+            proxied.names.push(name);
+            proxied.period = Some(proxied.period.map_or(period, |others| others.min(period)));
         }
     }
     proxied
+}
+
+fn unzip(bytes: &[u8]) -> impl Read {
+    BufReader::new(GzDecoder::new(bytes).take(dm_proto::MAX_MESSAGE_BYTES as u64))
 }

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::task::throttle::Throttle;
 use dm_cutover::{Inventory, Migration, Result, proof::TaskStatus};
-use dm_model::SourceId;
+use dm_model::{SourceId, human};
 use dm_statement::verdict::{Report, Tally, Unchecked};
 use dm_workload::Workload;
 use tokio::time::Instant;
@@ -33,6 +33,8 @@ pub use self::{
 };
 
 const MAX_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);
+/// A proxy that has recorded for so long has seen the daily jobs again, so its restart no longer matters.
+const RESTART_MATTERS_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// What to check, and within which limits.
 pub struct Request<'a> {
@@ -52,8 +54,12 @@ pub struct Proxied {
     pub workload: Workload,
     /// The names of those that have contributed to it.
     pub names: Vec<String>,
+    /// The shortest time for which one of them has recorded.
+    pub period: Option<Duration>,
     /// The names of those that have not answered.
     pub silent: Vec<String>,
+    /// The names of those that have lost statements in a restart, and how long ago that was.
+    pub restarted: Vec<(String, Duration)>,
 }
 
 /// Reports its progress through [`Migration::say`]. Dropping the future kills the statement that is running.
@@ -66,9 +72,10 @@ pub async fn check(
     cluster: &impl TaskStatus,
     request: Request<'_>,
 ) -> Result<Report> {
-    let Proxied { workload, names, .. } = &request.proxied;
-    if request.workload.is_none() && !names.is_empty() {
-        let proxied = Some((workload, format!("dm-proxy {}", names.join(", "))));
+    let Proxied { workload, names, period, .. } = &request.proxied;
+    if let Some(period) = period.filter(|_| request.workload.is_none()) {
+        let origin = format!("dm-proxy {} (last {})", names.join(", "), human::duration(period));
+        let proxied = Some((workload, origin));
         let (report, uses_task) = check_workload(migration, inventory, cluster, &request, proxied).await?;
         if uses_task {
             return Ok(report);
@@ -90,6 +97,11 @@ async fn check_workload(
     let (began, mut tally, mut origins, mut uses_task) = (Instant::now(), Tally::default(), Vec::new(), false);
     for name in request.proxied.silent.iter().filter(|_| request.workload.is_none()) {
         tally.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
+    }
+    for (name, ago) in &request.proxied.restarted {
+        if request.workload.is_none() && *ago < RESTART_MATTERS_FOR {
+            tally.add_gap(Unchecked::RestartedProxy { name: name.clone(), ago: human::duration(*ago) }, 0);
+        }
     }
     if let Some((workload, origin)) = &given {
         origins.push(origin.clone());

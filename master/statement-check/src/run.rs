@@ -10,18 +10,18 @@ use dm_cutover::{
 use dm_model::{Location, Product};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 use dm_statement::{
-    Analysis, Catalog as _, PlainRead, Reason, Side,
+    Analysis, PlainRead, Reason, Side,
     verdict::{Example, Outcome, Statement, Tally, Target, TiDb, Unchecked, answer::Evidence, uuid},
 };
 use dm_throttle::Limiter;
-use dm_workload::{Demand, Form, Workload};
+use dm_workload::{Form, Workload};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     catalog::Catalog,
     digests::is_own,
     session::TrialConnection,
-    trial::{KNOWN_OF_TIDB, Servers, Trial},
+    trial::{Servers, Trial},
 };
 
 /// Under writes, a difference must survive this many rounds. A value that flips at random between two states, which is
@@ -84,19 +84,26 @@ impl<S: TaskStatus> Run<'_, S> {
             catalog: &catalog,
             differences: &Target { settings, collations: known.into_iter().collect(), tidb },
             limiter,
+            explained_errors: [].into(),
         };
         let deadline = self.deadline;
         let tried = Box::pin(self.try_all(&mut trials, &mut servers, target.facts().product()));
         timeout_at(deadline, tried).await.unwrap_or(Ok(()))?;
         for (sql, refusal) in &servers.target.refused_settings {
-            if !servers.source.refused_settings.contains_key(sql) {
+            // The statement that has assigned the setting usually has its own finding.
+            if !servers.source.refused_settings.contains_key(sql) && !servers.explained_errors.contains(&refusal.number)
+            {
                 tally.add_cause(refusal.of_setting(sql));
             }
         }
         if let Some(tidb) = &servers.differences.tidb {
-            let of_task = trials.iter_mut().filter(|(_, analysis)| analysis.as_ref().is_some_and(uses_task));
-            of_task.for_each(|(trial, _)| trial.judge_clauses(tidb));
-            add_demands(workload, &catalog, tidb, tally);
+            for (trial, analysis) in &mut trials {
+                match analysis.as_ref() {
+                    Some(Analysis::Session(_) | Analysis::Unchecked(Reason::Setting)) => trial.judge_demands(tidb),
+                    Some(analysis) if uses_task(analysis) => trial.judge_clauses(tidb),
+                    Some(_) | None => {}
+                }
+            }
         }
         add_outcomes(&trials, tally);
         add_sessions(&trials, tally);
@@ -134,6 +141,7 @@ impl<S: TaskStatus> Run<'_, S> {
             match &*analysis {
                 None | Some(Analysis::Irrelevant) => {}
                 Some(Analysis::Unchecked(reason)) => trial.close(Unchecked::Unproven(reason.clone())),
+                Some(Analysis::Session(statement)) => trial.configure(statement, servers).await?,
                 Some(Analysis::Prepare(statement)) if target == Product::TiDb && !statement.is_inert_on_tidb() => {
                     trial.close(Unchecked::EvaluatedByTiDb);
                 }
@@ -222,24 +230,16 @@ fn has_uuid(server: &ServerFacts) -> bool {
 fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
     for of_kind in trials.chunk_by(|(one, _), (other, _)| std::ptr::eq(one.kind, other.kind)) {
         let (kind, mut outcomes) = (of_kind[0].0.kind, Vec::new());
-        for (trial, _) in of_kind {
+        for (trial, analysis) in of_kind {
+            // A workload that consists of accepted settings must not count as checked.
+            if matches!((analysis, &trial.outcome), (Some(Analysis::Session(_)), Some((Outcome::Accepted, _)))) {
+                continue;
+            }
             let outcome = trial.outcome.clone().unwrap_or((Unchecked::OutOfTime.into(), String::new()));
             for (outcome, observation) in trial.full_scan.clone().into_iter().chain([outcome]) {
                 outcomes.push((outcome, Example { sql: trial.sample.sql.reveal().to_owned(), observation }));
             }
         }
-        let (database, text) = (kind.database.clone(), kind.pattern.clone());
-        tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
-    }
-}
-
-/// Adds the session settings that TiDB refuses or ignores. Only sessions with a default database of the task count, because
-/// DM's own sessions and those of backup tools have none.
-fn add_demands(workload: &Workload, catalog: &Catalog, tidb: &TiDb, tally: &mut Tally) {
-    for kind in workload.kinds().into_iter().filter(|kind| catalog.has_database(&kind.database)) {
-        let example = Example { sql: kind.pattern.clone(), observation: KNOWN_OF_TIDB.to_owned() };
-        let demands = kind.samples.first().map(Demand::of).unwrap_or_default();
-        let outcomes = demands.into_iter().map(|demand| (tidb.of_demand(demand), example.clone())).collect();
         let (database, text) = (kind.database.clone(), kind.pattern.clone());
         tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
     }
@@ -266,6 +266,6 @@ fn uses_task(analysis: &Analysis) -> bool {
         Analysis::Read(read) => !read.statement().tables().is_empty(),
         Analysis::Prepare(statement) => !statement.tables().is_empty(),
         Analysis::Unchecked(reason) => matches!(reason, Reason::Routine(_) | Reason::NotInTarget(_) | Reason::View(_)),
-        Analysis::Irrelevant => false,
+        Analysis::Session(_) | Analysis::Irrelevant => false,
     }
 }

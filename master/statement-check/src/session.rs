@@ -17,7 +17,7 @@ use dm_statement::{
         plan::Access,
     },
 };
-use dm_workload::Settings;
+use dm_workload::{SessionStatement, Settings};
 use mysql_async::{Conn, Value, consts::ColumnType, prelude::Queryable};
 use tokio::time::timeout;
 
@@ -81,6 +81,15 @@ impl TrialConnection {
     pub(crate) async fn prepare(&mut self, statement: &Preparable) -> Reply<()> {
         let statement = SingleStatement::new(statement.sql(self.side));
         Ok(self.send(Mode::Preparing, statement.preparation().collect()).await?.map(drop))
+    }
+
+    /// Executes it in a session with the server's defaults, and closes that session.
+    pub(crate) async fn configure(&mut self, statement: &SessionStatement) -> Reply<()> {
+        self.adopt(&Settings::default());
+        let sql = without_obsolete_mode(statement.sql());
+        let reply = self.send(Mode::Preparing, vec![sql.as_str()]).await;
+        self.link = None;
+        Ok(reply?.map(drop))
     }
 
     pub(crate) async fn read(&mut self, read: &PlainRead) -> Reply<ResultSet> {
@@ -216,19 +225,21 @@ impl Drop for Link {
 }
 
 fn assignments(settings: &Settings) -> impl Iterator<Item = String> + use<> {
-    // MySQL 8 lacks this mode, which affects only GRANT. Applications mostly copy it from the server's own value.
-    let modes = |all: &str| {
-        Vec::from_iter(all.split(',').filter(|it| !it.eq_ignore_ascii_case("NO_AUTO_CREATE_USER"))).join(",")
-    };
     // PREPARE converts the text to the connection's charset, and then parses it as UTF-8.
     let is_utf8 = |name: &&str| name.to_ascii_lowercase().starts_with("utf8");
     let all = [
-        settings.sql_mode().map(|it| format!("SET sql_mode = '{}'", modes(it))),
+        settings.sql_mode().map(|it| without_obsolete_mode(&format!("SET sql_mode = '{it}'"))),
         settings.time_zone().map(|it| format!("SET time_zone = '{it}'")),
         settings.charset().filter(is_utf8).map(|it| format!("SET NAMES '{it}'")),
         settings.collation().filter(is_utf8).map(|it| format!("SET collation_connection = '{it}'")),
     ];
     all.into_iter().flatten()
+}
+
+/// MySQL 8 lacks NO_AUTO_CREATE_USER, which affects only GRANT. Applications mostly copy it from the server's own value.
+fn without_obsolete_mode(sql: &str) -> String {
+    let is_kept = |mode: &&str| !mode.eq_ignore_ascii_case("NO_AUTO_CREATE_USER");
+    Vec::from_iter(sql.split('\'').map(|part| Vec::from_iter(part.split(',').filter(is_kept)).join(","))).join("'")
 }
 
 fn column(column: &mysql_async::Column) -> Column {

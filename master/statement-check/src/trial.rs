@@ -1,5 +1,7 @@
 //! Tries one sample on the source and the target, and collects the outcomes.
 
+use std::collections::BTreeSet;
+
 use dm_mysql::Result;
 use dm_statement::{
     Certainty, PlainRead, Preparable,
@@ -10,7 +12,7 @@ use dm_statement::{
     },
 };
 use dm_throttle::Limiter;
-use dm_workload::{Kind, Sample};
+use dm_workload::{Demand, Kind, Sample, SessionStatement};
 
 use crate::{
     catalog::Catalog,
@@ -19,7 +21,7 @@ use crate::{
 
 const ROWS_EXAMINED: &str = "SHOW SESSION STATUS LIKE 'Handler_read%'";
 /// The observation of a finding that needs no trial.
-pub(crate) const KNOWN_OF_TIDB: &str = "this follows from the statement's text and TiDB's global variables";
+const KNOWN_OF_TIDB: &str = "this follows from the statement's text and TiDB's global variables";
 
 /// The sessions in both servers, and what is known about them.
 pub(crate) struct Servers<'a> {
@@ -28,6 +30,8 @@ pub(crate) struct Servers<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) differences: &'a Target,
     pub(crate) limiter: &'a Limiter,
+    /// The numbers of the errors with which the target has refused session statements.
+    pub(crate) explained_errors: BTreeSet<u16>,
 }
 
 /// The check of one sample.
@@ -62,6 +66,17 @@ impl<'a> Trial<'a> {
         }
     }
 
+    /// As [`Self::judge_clauses`], for a setting. It also explains a refusal. Of several demands, a refused one comes first.
+    pub(crate) fn judge_demands(&mut self, tidb: &TiDb) {
+        let outcomes = Demand::of(self.sample).into_iter().map(|demand| tidb.of_demand(demand));
+        let Some(known) = outcomes.min_by_key(|outcome| !matches!(outcome, Outcome::Found(_))) else { return };
+        self.outcome = Some(match self.outcome.take() {
+            Some((Outcome::Found(_), observation)) if matches!(known, Outcome::Found(_)) => (known, observation),
+            Some(settled @ (Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _)) => settled,
+            Some(_) | None => (known, KNOWN_OF_TIDB.to_owned()),
+        });
+    }
+
     /// Closes the trial if the target refuses the statement.
     pub(crate) async fn prepare(&mut self, statement: &Preparable, servers: &mut Servers<'_>) -> Result<()> {
         self.begin(servers).await;
@@ -69,6 +84,19 @@ impl<'a> Trial<'a> {
         let own = servers.source.prepare(statement).await?.err();
         let outcome = self.diagnosis(statement, servers).refusal(&refusal, own.as_ref());
         self.outcome = Some((outcome, refusal.observation()));
+        Ok(())
+    }
+
+    /// Executes the statement in the target, and closes the trial.
+    pub(crate) async fn configure(&mut self, statement: &SessionStatement, servers: &mut Servers<'_>) -> Result<()> {
+        servers.limiter.pacer().admit(1, 0).await;
+        let Err(refusal) = servers.target.configure(statement).await? else {
+            self.close(Outcome::Accepted);
+            return Ok(());
+        };
+        let own = servers.source.configure(statement).await?.err();
+        self.outcome = Some((refusal.of_session_statement(statement.sql(), own.as_ref()), refusal.observation()));
+        servers.explained_errors.insert(refusal.number);
         Ok(())
     }
 

@@ -27,12 +27,19 @@ async fn prepared_statements_are_checked_with_their_parameters_and_settings() ->
         conn.ping().await?;
     }
     let check = &shop.json("check-statements shop").await?["check"];
-    ensure!(check["origins"] == json!(["dm-proxy a, b"]) && check["findings"][0]["count"]["calls"] == "2", "{check}");
+    let is_proxied = check["origins"][0].as_str().is_some_and(|origin| origin.starts_with("dm-proxy a, b (last "));
+    ensure!(is_proxied && !check.to_string().contains("was restarted"), "{check}");
+    ensure!(check["findings"][0]["count"]["calls"] == "2", "{check}");
     let finding = &check["findings"][0];
     ensure!(finding["effect"] == "different answer" && finding.to_string().contains("= 4711"), "{check}");
 
     b.process.kill()?;
     let report = shop.json("cutover shop --dry-run").await?.to_string();
-    ensure!(report.contains("from dm-proxy a;") && report.contains("dm-proxy b has not sent"), "{report}");
+    ensure!(report.contains("from dm-proxy a (last ") && report.contains("dm-proxy b has not sent"), "{report}");
+
+    b.restart()?;
+    shop.wait_proxies(&["a forwarding source", "b forwarding source", "private forwarding source"]).await?;
+    let report = shop.json("check-statements shop").await?.to_string();
+    ensure!(report.contains("dm-proxy b was restarted") && !report.contains("dm-proxy a was"), "{report}");
     Ok(())
 }

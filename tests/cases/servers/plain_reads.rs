@@ -150,7 +150,7 @@ impl Shop {
             Analysis::Prepare(it) if version != Version::TIDB || it.is_inert_on_tidb() => {
                 steps(it.sql(Side::Target), Run::Prepare)
             }
-            Analysis::Prepare(_) | Analysis::Irrelevant | Analysis::Unchecked(_) => Vec::new(),
+            Analysis::Prepare(_) | Analysis::Session(_) | Analysis::Irrelevant | Analysis::Unchecked(_) => Vec::new(),
         })
     }
 }

@@ -7,6 +7,7 @@ use dm_config::task::throttle::Throttle;
 use dm_model::SourceId;
 use dm_statement::verdict::{Count, Verdict};
 use dm_statement_check::Request;
+use dm_workload::LogReader;
 use mysql_async::prelude::Queryable;
 
 use crate::fixture::{Shop, expect, log, request};
@@ -89,4 +90,19 @@ pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result
         throttles,
     };
     expect(&shop.check_as("dm", request).await?, &[], &["out of time"])
+}
+
+/// An earlier check has sent statements on the task's tables, with the account that the application uses, too.
+pub(crate) async fn a_general_log_has_only_the_applications_statements(shop: &Shop) -> Result<()> {
+    let (source, file) = (&shop.pair.source, shop.pair.source.dir().join("application.log"));
+    let start = format!("SET GLOBAL log_output = 'FILE', general_log_file = '{}', general_log = ON", file.display());
+    source.execute_as_root(&[&start]).await?;
+    shop.check(&["SELECT bio FROM users"]).await?;
+    source.execute(&["SELECT `id` FROM `shop`.`users`"]).await?;
+    source.execute_as_root(&["SET GLOBAL general_log = OFF"]).await?;
+    let mut reader = LogReader::default();
+    reader.feed(&std::fs::read(file)?);
+    let report = shop.check_as("dm", request(Some(&reader.finish().context("an empty log")?))).await?;
+    ensure!(report.total == Count { n_kinds: 1, n_calls: 1 }, "{report:#?}");
+    Ok(())
 }

@@ -48,12 +48,16 @@ async fn timestamps_are_read_in_another_zone(shop: &Shop) -> Result<()> {
 pub(crate) async fn mysql_refuses_what_mariadb_accepts(shop: &Shop) -> Result<()> {
     shop.fix(&["SELECT id FROM users WHERE bio = CAST(id AS CHAR)"], &["error 1267"]).await?;
     shop.fix(&["SELECT user_id, code FROM orders GROUP BY user_id"], &["error 1055"]).await?;
+    let settings = ["SET max_statement_time = 5", "SET TRANSACTION READ ONLY", "SET @id = 1", "SELECT id FROM users"];
+    expect(&shop.check(&settings).await?, &["`SET max_statement_time = 5` (error 1193)"], &["user variable"])?;
     let report = shop.check(&["SET NAMES utf8mb4 COLLATE utf8mb4_uca1400_ai_ci", "SELECT id FROM users"]).await?;
     expect(&report, &["utf8mb4_uca1400_ai_ci"], &[])
 }
 
 pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
     shop.replicate(&["CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, FULLTEXT (body))"]).await?;
+    let isolation = ["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SELECT id FROM users"];
+    expect(&shop.check(&isolation).await?, &["The isolation level 'SERIALIZABLE' is not supported"], &[])?;
     let page = "SELECT SQL_CALC_FOUND_ROWS id FROM orders ORDER BY id LIMIT 0, 10";
     let report = shop.check(&[page, page, "SELECT id FROM posts WHERE MATCH (body) AGAINST ('alice')"]).await?;
     expect(&report, &["refuses SQL_CALC_FOUND_ROWS", "refuses MATCH"], &[])?;

@@ -84,7 +84,7 @@ impl Isolation {
     fn statement(self) -> &'static str {
         match self {
             Self::Committed => "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
-            Self::Uncommitted => "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+            Self::Uncommitted => "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED /* dm */",
         }
     }
 }

@@ -70,6 +70,7 @@ pub(crate) fn statements(
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
     // `max_join_size` protects against large queries by mistake, but we have to read whole tables. MariaDB also applies
     // it to the SHOW VARIABLES with which a binlog stream identifies its server.
+    // `dm_workload::LogReader` recognizes DM's sessions in a query log by the first two assignments.
     set("sql_big_selects", "1".to_owned());
     // A global limit would silently truncate tables and catalog queries.
     set("sql_select_limit", u64::MAX.to_string());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::lexer::{TokenKind, unquote_name};
 use dm_ddl::{ParseContext, SqlMode};
 use dm_model::TableName;
-use dm_workload::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
+use dm_workload::{Form, MAX_STATEMENT_BYTES, Sample, SessionStatement, Sql};
 
 use crate::answer::Promise;
 use crate::catalog::{Catalog, Relation, Side};
@@ -19,10 +19,12 @@ pub const STACK_BYTES: usize = 256 << 20;
 /// Views that one statement may use on one server, directly or not.
 const MAX_VIEWS: usize = 32;
 
-/// Transaction control, session state, administration and DDL.
+/// Plain transaction control, administration and DDL.
 const IRRELEVANT_VERBS: &str = "
-    ALTER ANALYZE BEGIN CHECK CHECKSUM COMMIT CREATE DEALLOCATE DESC DESCRIBE DROP EXECUTE EXPLAIN FLUSH GRANT KILL
-    OPTIMIZE PREPARE PURGE RELEASE RENAME RESET REVOKE ROLLBACK SAVEPOINT SET SHOW START STOP TRUNCATE UNLOCK USE";
+    ALTER ANALYZE BEGIN CHECK CHECKSUM COMMIT CREATE DEALLOCATE DESC DESCRIBE DROP EXPLAIN FLUSH GRANT KILL
+    OPTIMIZE PREPARE PURGE RELEASE RENAME RESET REVOKE ROLLBACK SAVEPOINT SHOW START STOP TRUNCATE UNLOCK USE";
+/// What follows SET in statements that change the server or an account.
+const ADMINISTRATIVE_SETTINGS: &str = "DEFAULT GLOBAL PASSWORD PERSIST PERSIST_ONLY";
 const SYSTEM_DATABASES: &str = "information_schema mysql performance_schema sys";
 
 /// What may be done with a statement.
@@ -32,6 +34,8 @@ pub enum Analysis {
     Read(PlainRead),
     /// It may only be prepared: it writes, locks, reads variables or lacks its values.
     Prepare(Preparable),
+    /// It uses no table, and may be executed in a session that is closed afterwards.
+    Session(SessionStatement),
     /// It does not use the task's data.
     Irrelevant,
     /// It must not be sent to a server.
@@ -112,9 +116,23 @@ pub fn analyze(sample: &Sample, database: &str, source: &ParseContext, catalog: 
     let uses_task = catalog.has_database(database)
         || words.windows(2).any(|it| it[1] == "." && catalog.has_database(&unquote_name(it[0])));
     let routine = |database: &str, name| Reason::Routine(TableName::new(database, unquote_name(name)));
+    if !uses_task && !database.is_empty() {
+        return Analysis::Irrelevant;
+    }
+    // Many drivers configure a session before they select its database.
+    if let Some(statement) = SessionStatement::parse(sample) {
+        return Analysis::Session(statement);
+    }
+    let begins = |verbs: &str, objects: &str| {
+        words.first_chunk::<2>().is_some_and(|[verb, object]| is_listed(verb, verbs) && is_listed(object, objects))
+    };
     let result = match words.as_slice() {
-        _ if !uses_task && !database.is_empty() => Ok(Analysis::Irrelevant),
-        [set, statement, ..] if is_listed(set, "SET") && is_listed(statement, "STATEMENT") => Err(Reason::Command),
+        _ if begins("SET", "STATEMENT") || begins("CREATE", "TEMPORARY") || begins("BEGIN", "NOT") => {
+            Err(Reason::Command)
+        }
+        _ if begins("SET", ADMINISTRATIVE_SETTINGS) => Ok(Analysis::Irrelevant),
+        _ if begins("START", "TRANSACTION") => Err(Reason::Setting),
+        [verb, ..] if is_listed(verb, "SET") => Err(Reason::Setting),
         [verb, ..] if is_listed(verb, IRRELEVANT_VERBS) => Ok(Analysis::Irrelevant),
         [verb, database, ".", name, ..] if is_listed(verb, "CALL") => Err(routine(&unquote_name(database), name)),
         [verb, name, ..] if is_listed(verb, "CALL") => Err(routine(database, name)),

@@ -76,6 +76,7 @@ fn target_sql(analysis: &Analysis) -> Option<&str> {
     match analysis {
         Analysis::Read(read) => Some(read.statement().sql(Side::Target)),
         Analysis::Prepare(statement) => Some(statement.sql(Side::Target)),
+        Analysis::Session(statement) => Some(statement.sql()),
         Analysis::Irrelevant | Analysis::Unchecked(_) => None,
     }
 }
@@ -103,6 +104,8 @@ fn an_unchecked_statement_has_its_reason() {
         ("INSERT INTO users SELECT 1 INTO OUTFILE 'x'", Reason::SideEffect),
         ("SELECT CAST(1 AS (SELECT 1 FROM mysql.user))", Reason::Syntax),
         ("LOCK TABLES users WRITE", Reason::Command),
+        ("EXECUTE lookup", Reason::Command),
+        ("SET @id = 1", Reason::Setting),
     ] {
         assert!(matches!(analysis(sql), Analysis::Unchecked(it) if it == reason), "{sql}: {:?}", analysis(sql));
     }
@@ -116,6 +119,12 @@ fn only_statements_on_the_tasks_data_count() {
     {
         assert!(matches!(of(database, sql), Analysis::Irrelevant), "{sql}");
     }
+    assert!(matches!(of("shop", "SET GLOBAL general_log = OFF"), Analysis::Irrelevant));
+    let isolation = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
+    assert!(matches!(
+        [of("shop", isolation), of("", isolation), of("crm", isolation)],
+        [Analysis::Session(_), Analysis::Session(_), Analysis::Irrelevant]
+    ));
     assert!(matches!(of("crm", "SELECT * FROM shop.users"), Analysis::Read(_)));
     assert!(matches!(of("", "SELECT * FROM users"), Analysis::Unchecked(Reason::NoDatabase)));
 }

@@ -1,6 +1,6 @@
 //! Recognizes the statements by which a session asks for a behaviour that some targets lack.
 //!
-//! A workload keeps only the outline of SET and START TRANSACTION, because such text can contain a secret. A [`Demand`]
+//! A workload keeps only the outline of an unusual SET, because such text can contain a secret. A [`Demand`]
 //! has a constant text, which the workload can keep instead.
 
 use dm_ddl::ParseContext;

@@ -21,6 +21,7 @@ mod pattern;
 mod redaction;
 mod sample;
 mod sampler;
+mod session_statement;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub use demand::Demand;
 pub use log::LogReader;
 pub use sample::{Form, MAX_STATEMENT_BYTES, Sample, Sql};
 pub use sampler::{Sampler, Shape};
+pub use session_statement::SessionStatement;
 pub use settings::Settings;
 pub use variables::Variables;
-pub use workload::{Kind, Workload};
+pub use workload::{Kind, Recorded, Workload};

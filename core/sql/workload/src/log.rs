@@ -2,6 +2,8 @@
 //!
 //! Neither format escapes statements, so a value with line breaks can forge an entry. That adds a statement to the
 //! workload, which is untrusted anyway.
+//!
+//! DM's own sessions are left out. They are recognized by their statements, because DM may share the application's account.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -21,6 +23,13 @@ const MAX_LINE_BYTES: usize = 2 * MAX_ENTRY_BYTES;
 const MAX_SESSIONS: usize = 50_000;
 /// The servers' limit for the name of a database.
 const MAX_NAME_CHARS: usize = 64;
+
+/// How DM begins the setup of each of its sessions.
+const OWN_SETUP: &str = "SET SESSION sql_big_selects = 1, SESSION sql_select_limit = 18446744073709551615";
+/// Ends the SET statements that the validator repeats in sessions that may be older than the log.
+const OWN_MARK: &str = "/* dm */";
+/// DM sends none of these to a source.
+const WRITE_VERBS: [&str; 5] = ["INSERT", "UPDATE", "DELETE", "REPLACE", "CALL"];
 
 /// Builds a [`Workload`] from a log of any size. The first entry determines the format.
 #[derive(Default)]
@@ -46,6 +55,33 @@ enum Format {
 struct ConnectionState {
     database: String,
     settings: Settings,
+    client: Client,
+}
+
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Client {
+    /// The log lacks the session's beginning, and the session has not written.
+    #[default]
+    Unknown,
+    Application,
+    Dm,
+}
+
+impl ConnectionState {
+    /// Notes what `sql`, whose first word is `verb`, reveals about the client, and returns whether DM has sent it.
+    fn is_from_dm(&mut self, verb: &str, sql: &str) -> bool {
+        if sql.starts_with(OWN_SETUP) || sql.ends_with(OWN_MARK) {
+            self.client = Client::Dm;
+        } else if self.client == Client::Unknown && WRITE_VERBS.iter().any(|write| write.eq_ignore_ascii_case(verb)) {
+            self.client = Client::Application;
+        }
+        match self.client {
+            // DM selects no default database, and quotes every table with its database.
+            Client::Unknown => self.database.is_empty() && sql.contains("`.`"),
+            Client::Application => false,
+            Client::Dm => true,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -104,7 +140,8 @@ impl LogReader {
             "Connect" | "Change user" => {
                 let rest = argument.split_once(" on ").map_or("", |it| it.1);
                 let database = database_name(rest.rsplit_once(" using ").map_or(rest, |it| it.0));
-                *self.session() = ConnectionState { database, ..ConnectionState::default() };
+                *self.session() =
+                    ConnectionState { database, settings: Settings::default(), client: Client::Application };
             }
             "Quit" => drop(self.sessions.remove(&self.session_id)),
             _ => {}
@@ -141,6 +178,7 @@ impl LogReader {
         match words.as_slice() {
             // `# administrator command: Quit`
             [] => return,
+            [verb, ..] if session.is_from_dm(verb, sql.reveal()) => return,
             [verb, name] if verb.eq_ignore_ascii_case("use") => {
                 session.database = database_name(&unquote_name(name));
             }

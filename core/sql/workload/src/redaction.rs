@@ -1,9 +1,9 @@
 //! Decides how much of a statement's text a workload may keep, so that the passwords of accounts never enter one.
 //!
 //! Too many statements can carry a secret to list them: `CHANGE MASTER`, `CREATE SERVER`, `CLONE`, and any of them inside
-//! `SET STATEMENT`, `PREPARE` or `EXECUTE IMMEDIATE`. So the rule is an allow-list. Only queries and DML are ever sent to a
-//! server, and only they keep their text. Of every other statement, just enough remains to name it in a report,
-//! or the constant text of its [`Demand`]s.
+//! `SET STATEMENT`, `PREPARE` or `EXECUTE IMMEDIATE`. So the rule is an allow-list. Only queries, DML and each
+//! [`SessionStatement`] are ever sent to a server, and only they keep their text. Of every other statement, just enough
+//! remains to name it in a report, or the constant text of its [`Demand`]s.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind, lex, unquote_name};
@@ -11,6 +11,7 @@ use dm_ddl::lexer::{Token, TokenKind, lex, unquote_name};
 use crate::demand::Demand;
 use crate::pattern::Pattern;
 use crate::sample::{Form, Sample, Sql};
+use crate::session_statement::SessionStatement;
 
 /// The first tokens of queries and DML.
 const DATA_VERBS: [&str; 7] = ["(", "SELECT", "WITH", "INSERT", "REPLACE", "UPDATE", "DELETE"];
@@ -48,9 +49,14 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
     if is_data && is_complete && !database.eq_ignore_ascii_case(ACCOUNTS_DATABASE) && !statement.handles_secrets() {
         return sample;
     }
+    if let Some(statement) = SessionStatement::parse(&sample) {
+        return Sample { sql: Sql::new(statement.sql()), ..sample };
+    }
     let demands = Vec::from_iter(Demand::of(&sample).into_iter().map(Demand::sql));
     if !demands.is_empty() {
-        return Sample { sql: Sql::new(demands.join("; ")), form: sample.form.max(Form::Digest), ..sample };
+        // The ellipsis keeps the demands from passing for the whole statement.
+        let sql = Sql::new(format!("{}; {ELLIPSIS}", demands.join("; ")));
+        return Sample { sql, form: sample.form.max(Form::Digest), ..sample };
     }
     // The session's `sql_mode` may be unknown, and with it whether a quote after a backslash ends a string. The
     // contents of a later string could then pass for words, which a pattern keeps.

@@ -70,6 +70,28 @@ fn each_session_keeps_its_database_and_settings() {
 }
 
 #[test]
+fn the_sessions_of_dm_are_left_out() {
+    let log = [
+        // It is older than the log.
+        "1 Query\tSELECT `id` FROM `shop`.`t` WHERE `id` IN (2)",
+        "1 Query\tSET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED /* dm */",
+        "2 Connect\tapp@localhost on  using TCP/IP",
+        "2 Query\tSET SESSION sql_big_selects = 1, SESSION sql_select_limit = 18446744073709551615, SESSION a = 1",
+        "2 Query\tSELECT MAX(`id`) FROM `shop`.`t`",
+        // The application writes its names in the same way.
+        "3 Connect\tapp@localhost on  using TCP/IP",
+        "3 Query\tSELECT a FROM `shop`.`t`",
+        "4 Query\tDELETE FROM `shop`.`t`",
+        "4 Query\tSELECT b FROM `shop`.`t`",
+    ];
+    let workload = read(&log.map(|entry| format!("\t\t {entry}\n")).concat()).unwrap();
+    assert_eq!(
+        Vec::from_iter(workload.kinds().into_iter().map(|kind| kind.pattern.as_str())),
+        ["DELETE FROM `shop`.`t`", "SELECT a FROM `shop`.`t`", "SELECT b FROM `shop`.`t`"]
+    );
+}
+
+#[test]
 fn settings_are_plain_values_of_the_session() {
     let set = "SET NAMES 'utf8' COLLATE utf8_bin, @@SESSION.sql_mode = 'ANSI', GLOBAL a = 1, time_zone = 'UTC'";
     let workload = read(&format!("\t\t 1 Query\t{set}")).unwrap();

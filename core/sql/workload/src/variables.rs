@@ -51,6 +51,11 @@ impl Variables {
     }
 }
 
+/// Whether a cutover compares the variable. `name` is in lower case.
+pub(crate) fn is_compared(name: &str) -> bool {
+    bit(name) != 0
+}
+
 fn bit(name: &str) -> u32 {
     let name = if name == "tx_isolation" { "transaction_isolation" } else { name };
     NAMES.iter().position(|known| *known == name).map_or(0, |idx| 1 << idx)

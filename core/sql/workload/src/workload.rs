@@ -32,6 +32,16 @@ pub struct Workload {
     size_bytes: usize,
 }
 
+/// What a proxy has recorded. It exists only in the memory of that process.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Recorded {
+    pub workload: Workload,
+    /// For how long the process has been recording.
+    pub period_ms: u64,
+    /// An earlier process of the proxy has ended, and its statements are lost.
+    pub follows_restart: bool,
+}
+
 /// The statements that differ only in their values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kind {
@@ -51,8 +61,9 @@ pub struct Kind {
 
 impl Workload {
     /// Adds `n_calls` calls of the kind that `sample` belongs to. A sample that is too long, or that was not valid
-    /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. Of any other
-    /// statement, only the first two words and the qualified names are kept, or its [`Demand`](crate::Demand)s.
+    /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. A
+    /// [`SessionStatement`](crate::SessionStatement) loses its comments. Of any other statement, only the first two words
+    /// and the qualified names are kept, or its [`Demand`](crate::Demand)s.
     pub fn record(&mut self, database: &str, sample: Sample, n_calls: u64) {
         let own_variables = sample.settings.own_variables();
         self.add(database, sample, n_calls, own_variables);

@@ -91,7 +91,7 @@ pub(super) fn without_cluster(proxy: &ProxyInfo) -> String {
     let ProxyInfo { name, side, server, .. } = proxy;
     let fate = match proxy.state() {
         Some(ProxyState::Forwarding | ProxyState::Contradicted) => {
-            format!("keeps forwarding to the {side} {server}. Leave it running while the application uses it.")
+            format!("keeps forwarding to the {side} {server}.")
         }
         Some(ProxyState::Holding | ProxyState::Held) => {
             "has paused the application, whose commands will fail. Run the same command now.".to_owned()

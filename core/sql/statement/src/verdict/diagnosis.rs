@@ -75,6 +75,12 @@ impl ErrorReply {
         Cause::new(Effect::Refused, text, "Configure the application with a value that the target knows.")
     }
 
+    /// Judges the target's error for the session statement `sql`. `source` is the source's error for it.
+    pub fn of_session_statement(&self, sql: &str, source: Option<&Self>) -> Outcome {
+        let refused_by_source = source.map(|error| error.obstacle().unwrap_or(Unchecked::RefusedBySource));
+        self.obstacle().or(refused_by_source).map_or_else(|| Outcome::Found(self.of_setting(sql)), Into::into)
+    }
+
     /// For an [`Example`](crate::verdict::Example).
     pub fn observation(&self) -> String {
         format!("error {}: {}", self.number, self.message)

@@ -23,6 +23,11 @@ pub enum Unchecked {
     SilentProxy {
         name: String,
     },
+    /// `ago` is a duration.
+    RestartedProxy {
+        name: String,
+        ago: String,
+    },
     TooManyKinds,
     NoValues,
     NoPlainRead,
@@ -60,6 +65,10 @@ impl Unchecked {
             Self::SilentProxy { name } => (
                 &format!("dm-proxy {name} has not sent its statements"),
                 "Check again when `dmctl list-member --proxy` shows it as forwarding.",
+            ),
+            Self::RestartedProxy { name, ago } => (
+                &format!("dm-proxy {name} was restarted {ago} ago, and has lost the statements that it had recorded"),
+                "Check again when it has seen the nightly jobs too, or pass a general or slow log with --log.",
             ),
             Self::TooManyKinds => (
                 "The workload has more digests than were recorded",
