@@ -1,7 +1,7 @@
 //! Durations, counts, sizes and lists as people read them in messages, in dmctl and in the console.
 //!
 //! The texts are rounded and abridged, so no program may parse them, and no configuration file accepts them. The API
-//! reports an unknown number as -1, so every function shows a negative number as [`UNKNOWN`].
+//! reports an unknown number as -1, so every function but [`added_micros`] shows a negative number as [`UNKNOWN`].
 //!
 //! ```
 //! use dm_model::human;
@@ -49,6 +49,19 @@ pub fn seconds(seconds: impl TryInto<u64>) -> String {
 /// The [`duration`] of a number of milliseconds.
 pub fn millis(time_ms: impl TryInto<u64>) -> String {
     if_known(time_ms, |time_ms| duration(Duration::from_millis(time_ms)))
+}
+
+/// A latency, rounded down: `0.25 ms`, `3.40 ms`, and from 10 ms on a [`duration`].
+pub fn micros(time_micros: u64) -> String {
+    match time_micros {
+        0..10_000 => format!("{}.{:02} ms", time_micros / 1_000, time_micros % 1_000 / 10),
+        10_000.. => duration(Duration::from_micros(time_micros)),
+    }
+}
+
+/// A difference of two latencies, with its sign: `+2.5 s`, `-0.25 ms`.
+pub fn added_micros(difference: i64) -> String {
+    format!("{}{}", if difference < 0 { '-' } else { '+' }, micros(difference.unsigned_abs()))
 }
 
 /// A number with thousands separators: `1,234,567`.

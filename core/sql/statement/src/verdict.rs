@@ -13,6 +13,7 @@
 
 pub mod answer;
 mod diagnosis;
+pub mod latency;
 pub mod plan;
 mod report;
 mod table_pair;

@@ -11,9 +11,11 @@ use crate::verdict::{
     Cause, Effect, Outcome, TablePair, TiDb, Unchecked,
     answer::{Aspect, Difference},
     table_pair::ColumnPair,
-    tidb::NOT_SUPPORTED,
+    tidb::{NOOP_FUNCTIONS, NOT_SUPPORTED},
 };
 
+/// The first words of the statements that change only the session.
+const SESSION_VERBS: [&str; 7] = ["set", "start", "begin", "commit", "rollback", "savepoint", "release"];
 /// The errors for syntax or functions that a server lacks.
 const UNSUPPORTED: [u16; 6] = [1064, 1105, 1191, 1214, 1235, 8108];
 /// Features that some targets lack: the keyword, the name, and the fix.
@@ -81,6 +83,36 @@ impl ErrorReply {
         self.obstacle().or(refused_by_source).map_or_else(|| Outcome::Found(self.of_setting(sql)), Into::into)
     }
 
+    /// The finding for a statement that has succeeded in the source, and that a mirror has sent to the target as the
+    /// application's account `user`. `text` has no values. `None` if the error says nothing about the statement.
+    pub fn of_mirrored(&self, text: &str, user: &str) -> Option<Cause> {
+        let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {})", self.number), fix);
+        let names: BTreeSet<String> = words(text).map(str::to_lowercase).collect();
+        // Such a message shows that the target is a TiDB in which this variable is off.
+        let tidb = self.message.contains(NOOP_FUNCTIONS).then(|| TiDb::new([]));
+        let target = Target { tidb, ..Target::default() };
+        let verb = words(text).next().unwrap_or_default().to_lowercase();
+        Some(match self.obstacle() {
+            // These come from a read-only server or session, which a cutover opens.
+            Some(_) if matches!(self.number, 1290 | 1792 | 1836) => return None,
+            Some(Unchecked::Denied) => cause(
+                &format!("The account `{user}` lacks a privilege in the target"),
+                "`dmctl prepare TASK` copies the privileges on data. Grant any other that the error names.",
+            ),
+            Some(_) => return None,
+            None if SESSION_VERBS.contains(&verb.as_str()) => cause(
+                "The target refuses a SET or transaction statement",
+                "Configure the application or its driver with a value that the target knows.",
+            ),
+            None if matches!(self.number, 1049 | 1146) => cause(
+                "The target lacks a database, table or view",
+                "`dmctl prepare TASK` creates the views. For a table, check the task's filters and routes.",
+            ),
+            None => Diagnosis { text, names: &names, tables: Vec::new(), target: &target, own_settings: Vec::new() }
+                .of_error(self.number),
+        })
+    }
+
     /// For an [`Example`](crate::verdict::Example).
     pub fn observation(&self) -> String {
         format!("error {}: {}", self.number, self.message)
@@ -138,9 +170,10 @@ impl Diagnosis<'_> {
             of_column.or_else(|| time_zone.clone().filter(|_| word.to_lowercase().contains("unix")))
         };
         let clause = if difference.aspect >= Aspect::SortKeys { "order" } else { "where" };
-        let mut words =
-            self.words().skip_while(|it| !it.eq_ignore_ascii_case(clause)).chain(self.names.iter().map(String::as_str));
-        time_zone.clone().filter(|_| difference.is_timestamp).or_else(|| words.find_map(of_word))
+        let mut suspects = words(self.text)
+            .skip_while(|it| !it.eq_ignore_ascii_case(clause))
+            .chain(self.names.iter().map(String::as_str));
+        time_zone.clone().filter(|_| difference.is_timestamp).or_else(|| suspects.find_map(of_word))
     }
 
     /// False for errors that a statement from before a schema change gets from the source, too.
@@ -246,8 +279,8 @@ impl Diagnosis<'_> {
     fn columns(&self) -> impl Iterator<Item = ColumnPair<'_>> {
         self.tables.iter().flat_map(|it| it.columns())
     }
+}
 
-    fn words(&self) -> impl Iterator<Item = &str> {
-        self.text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
-    }
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
 }

@@ -15,7 +15,7 @@ pub(super) const NOT_SUPPORTED: u16 = 1235;
 /// TiDB's ErrUnsupportedIsolationLevel.
 const UNSUPPORTED_LEVEL: u16 = 8048;
 
-const NOOP_FUNCTIONS: &str = "tidb_enable_noop_functions";
+pub(super) const NOOP_FUNCTIONS: &str = "tidb_enable_noop_functions";
 const SKIP_LEVEL_CHECK: &str = "tidb_skip_isolation_level_check";
 /// Since TiDB 8.3.
 const LOCK_PROMOTION: &str = "tidb_enable_shared_lock_promotion";
