@@ -155,7 +155,7 @@ application: setup
 .PHONY: applications
 ## Test: Migrate WordPress and a Django site
 applications: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test applications
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test applications
 	cargo test --locked --workspace --test applications -- --ignored --nocapture --test-threads 1 \
 		$(ONLY) $(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
 

@@ -104,6 +104,9 @@ pub(crate) enum CtlCommand {
     /// Finds the application's statements that the target refuses, answers differently or runs without an index
     #[command(after_help = "Examples:\n  dmctl check-statements shop\n  dmctl check-statements shop --log general.log")]
     CheckStatements(statements::StatementsArgs),
+    /// Tries the live traffic of dm-proxy in the target, and reports errors and slower queries; changes nothing
+    #[command(after_help = "Examples:\n  dmctl mirror shop\n  dmctl mirror shop --for 1h --percent 10")]
+    Mirror(statements::MirrorArgs),
     /// Manages the roles of tokens and certificates
     #[command(subcommand)]
     Access(access::AccessSubcommand),

@@ -93,6 +93,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::Throttle { task, limits } => task::throttle::run(globals, &task, &limits).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::CheckStatements(args) => task::check_statements::run(globals, &args).await,
+        CtlCommand::Mirror(args) => Box::pin(task::mirror::run(globals, &args)).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
         CtlCommand::Explain { task } => query_status::explain(globals, task.as_deref()).await,

@@ -15,6 +15,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "throttle",
             "validation",
             "prepare",
+            "mirror",
             "check-statements",
             "cutover",
             "rollback",

@@ -76,6 +76,7 @@ async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
     loop {
         applied.borrow_and_update();
         leading.statements.retain(|task| leading.cluster.local().task(task).is_some());
+        leading.mirrors.retain(|task| leading.cluster.local().task(task).is_some());
         for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover)) {
             let (record, id) = (Arc::clone(record), record.cutover.id);
             if driven.insert(id) {

@@ -133,6 +133,12 @@ pub enum Error {
     CutOver,
     #[error("task {task} has had no cutover")]
     NoCutover { task: String },
+    #[error("task {task} has no dm-proxy, and a mirror gets the application's statements from one")]
+    MirrorWithoutProxy { task: String },
+    #[error("task {task} is still copying, so the target lacks rows or indexes")]
+    MirrorDuringCopy { task: String },
+    #[error("the current leader has run no mirror of task {task}")]
+    NoMirror { task: String },
     #[error("task {other} also writes to {table}, and this command could delete or overwrite its rows")]
     SharedTable { table: dm_model::TableName, other: TaskName },
     #[error("the task has no difference with ID {id} to which the command applies")]
@@ -310,6 +316,17 @@ impl Coded for Error {
                 Level::High,
                 "If the application uses the source again, run `dmctl rollback TASK --method discard` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
             ),
+            Self::MirrorWithoutProxy { .. } => master(
+                63503,
+                Level::Medium,
+                "Start dm-proxy, and point the application at it. `dmctl check-statements TASK` works without a proxy.",
+            ),
+            Self::MirrorDuringCopy { .. } => master(
+                63504,
+                Level::Medium,
+                "Repeat the command once the task replicates. `dmctl check-statements TASK` finds refused statements now.",
+            ),
+            Self::NoMirror { .. } => master(63505, Level::Medium, "`dmctl mirror TASK` starts one."),
             Self::NoCutover { .. } => {
                 master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`.")
             }

@@ -116,6 +116,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
         progress: ProgressQueue::default(),
         proxies: Proxies::default(),
         statements: dm_statement_check::Jobs::default(),
+        mirrors: dm_statement_check::Jobs::default(),
         cancel: CancellationToken::new(),
     }))
 }

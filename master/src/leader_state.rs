@@ -39,6 +39,7 @@ pub struct LeaderState {
     pub placements: Placements,
     pub progress: ProgressQueue,
     pub statements: dm_statement_check::Jobs,
+    pub mirrors: dm_statement_check::Jobs<dm_statement_check::mirror::Mirror>,
     pub proxies: Proxies,
     pub cancel: CancellationToken,
 }

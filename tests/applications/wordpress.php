@@ -104,6 +104,10 @@ $actions = [
         return get_option('_transient_weather');
     },
 ];
+if ($step == 'page') {
+    $pages = array_slice($actions, 0, 4);
+    exit(json_encode($pages[array_rand($pages)]()));
+}
 $outcomes = [];
 wp_set_current_user(1);
 $wpdb->suppress_errors();

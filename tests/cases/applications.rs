@@ -1,5 +1,6 @@
 //! `make applications`: real applications are migrated while they upgrade their schemas, and the predictions of
-//! `dmctl check-statements` are compared with what fails on the target. docs/development/proofs.md has the results.
+//! `dmctl check-statements` are compared with what fails on the target. `dmctl mirror` tries them in TiDB.
+//! docs/development/proofs.md has the results.
 
 #[path = "applications/application.rs"]
 mod application;
@@ -37,6 +38,49 @@ cases! {
     django_mysql_to_mariadb: django, MYSQL, MARIADB, 9, [];
     django_mariadb_to_tidb: django, MARIADB, TIDB, 3, WITH_RETURNING;
     django_mysql_to_tidb: django, MYSQL, TIDB, 1, [];
+}
+
+#[tokio::test]
+#[ignore = "downloads an application: make applications"]
+async fn wordpress_is_mirrored_into_tidb() -> Result<()> {
+    // As behind a web server, each page has a session of its own.
+    let steps = [["page"; 30].as_slice(), &["use"]].concat();
+    let report = mirror(Application::wordpress().await?, &steps, "SQL_CALC_FOUND_ROWS").await?;
+    ensure!(report["triedPercent"].as_u64() >= Some(90), "{}", report["summary"]);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "downloads an application: make applications"]
+async fn django_is_mirrored_into_tidb() -> Result<()> {
+    mirror(Application::django().await?, &["use"; 3], "MATCH").await.map(drop)
+}
+
+/// Runs `steps` through a proxy that mirrors them. A finding must name `refused`, and the target must stay equal.
+async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde_json::Value> {
+    let migration = Migration::prepare(app.name, MARIADB, TIDB).await?;
+    let Migration { source, target, .. } = &migration;
+    app.run("install", source).await?;
+    migration.start().await?;
+    app.run("upgrade", source).await?;
+    migration.wait_until_synced().await?;
+    let proxy = migration.proxy().await?;
+    // The proxy can repeat only a login that it has seen.
+    app.run_at("use", proxy.port).await?;
+    let usage = async {
+        for step in steps {
+            let printed = app.run_at(step, proxy.port).await?;
+            ensure!(!printed.contains("\"error: "), "actions fail through the proxy: {printed}");
+        }
+        Ok(())
+    };
+    let report = migration.mirror(usage).await?;
+    ensure!(items(&report["findings"]).any(|it| text(&it["msg"]).contains(refused)), "no finding names {refused}");
+    wait::until("equal rows", LIMIT, || async {
+        contents::same((source, app.name), (target, app.name)).await.map(Some)
+    })
+    .await?;
+    Ok(report)
 }
 
 async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize, false_alarms: &[&str]) -> Result<()> {

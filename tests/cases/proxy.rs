@@ -9,6 +9,7 @@ mod proxy {
     pub(crate) mod fixture;
     mod holds;
     mod lifecycle;
+    mod mirror_report;
     mod restarts;
     mod workload;
 }

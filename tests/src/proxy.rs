@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use dm_proto::pb::{GetMirrorRequest, MirrorRequest, master_client::MasterClient};
 use mysql_async::OptsBuilder;
 
 use crate::{
@@ -89,4 +90,22 @@ impl Proxy {
         let opts = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(self.port).prefer_socket(false);
         opts.user(Some(user)).pass(Some(password))
     }
+}
+
+/// Starts a mirror of ten minutes, and waits until the task's proxies run it. `dmctl mirror TASK --stop` gets its report.
+///
+/// # Errors
+/// The master refuses it, or no proxy answers within a minute.
+pub async fn start_mirror(cluster: &Cluster, task: &str) -> Result<()> {
+    let address = cluster.master_addrs().pop().context("the cluster has no master")?;
+    let mut master = MasterClient::connect(format!("http://{address}")).await?;
+    let started = master.mirror(MirrorRequest { task: task.to_owned(), ..Default::default() }).await?.into_inner();
+    ensure!(started.result, "{}", started.msg);
+    let runs = || async {
+        let request = GetMirrorRequest { task: task.to_owned(), with_statements: false };
+        let report = master.clone().get_mirror(request).await?.into_inner().mirror.unwrap_or_default();
+        wait::always(report.state == "running", || format!("{report:?}"))?;
+        Ok((!report.proxies.is_empty()).then_some(()))
+    };
+    wait::until("the start of the mirror", LIMIT, runs).await
 }

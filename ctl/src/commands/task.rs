@@ -2,6 +2,7 @@
 
 pub(super) mod check_statements;
 pub(super) mod check_task;
+pub(super) mod mirror;
 pub(super) mod operate_task;
 pub(super) mod refused_row;
 pub(super) mod start_task;

@@ -1,5 +1,7 @@
 //! The report of `check-statements`: each cause with one example and its fix. The verdict comes last.
 
+pub(crate) mod mirror;
+
 use console::truncate_str;
 use dm_model::human;
 use dm_proto::{
@@ -19,17 +21,21 @@ const HEAD_CHARS: usize = 100;
 const TAIL_CHARS: usize = 260;
 
 pub(crate) fn render(layout: &Page, check: &StatementCheck) -> String {
-    let colour = match check.state() {
+    let groups = check.findings.iter().chain(&check.gaps).map(|it| group(layout, it));
+    page(groups.chain([verdict(layout, check.state(), &check.summary)]))
+}
+
+fn verdict(layout: &Page, state: Option<StatementCheckState>, summary: &str) -> String {
+    let colour = match state {
         Some(StatementCheckState::Ok) => good,
         Some(StatementCheckState::Findings) => bad,
         _ => notable,
     };
-    let groups = check.findings.iter().chain(&check.gaps).map(|it| group(layout, it));
-    page(groups.chain([colour(layout.prose(0, &check.summary))]))
+    colour(layout.prose(0, summary))
 }
 
 fn group(layout: &Page, group: &StatementGroup) -> String {
-    let colour = if ["full scan", "not checked"].contains(&group.effect.as_str()) { notable } else { bad };
+    let colour = if ["full scan", "slower", "not checked"].contains(&group.effect.as_str()) { notable } else { bad };
     let title = layout.prose(2, &format!("{}: {}", group.effect, group.msg));
     let count = group.count.unwrap_or_default();
     let calls = match count.kinds {
@@ -49,9 +55,13 @@ fn group(layout: &Page, group: &StatementGroup) -> String {
 }
 
 fn shortened(sql: &str) -> String {
+    abridged(sql, HEAD_CHARS, TAIL_CHARS)
+}
+
+fn abridged(sql: &str, n_head_chars: usize, n_tail_chars: usize) -> String {
     let characters: Vec<char> = sql.lines().map(str::trim).collect::<Vec<_>>().join(" ").chars().collect();
-    match characters.len().checked_sub(TAIL_CHARS).filter(|tail| *tail > HEAD_CHARS) {
-        Some(tail) => characters[..HEAD_CHARS].iter().chain(&[' ', '…', ' ']).chain(&characters[tail..]).collect(),
+    match characters.len().checked_sub(n_tail_chars).filter(|tail| *tail > n_head_chars) {
+        Some(tail) => characters[..n_head_chars].iter().chain(&[' ', '…', ' ']).chain(&characters[tail..]).collect(),
         None => characters.into_iter().collect(),
     }
 }

@@ -30,6 +30,8 @@ pub enum Topic {
     Accounts,
     Settings,
     Statements,
+    /// Only after `dmctl mirror`.
+    Mirror,
     Statistics,
     Writers,
     /// Only for a task with a dm-proxy.
@@ -41,13 +43,14 @@ pub enum Topic {
 }
 
 impl Topic {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Data,
         Self::Schema,
         Self::Objects,
         Self::Accounts,
         Self::Settings,
         Self::Statements,
+        Self::Mirror,
         Self::Statistics,
         Self::Writers,
         Self::Proxies,
@@ -64,6 +67,7 @@ impl Topic {
             Self::Accounts => "Accounts",
             Self::Settings => "Settings",
             Self::Statements => "Statements",
+            Self::Mirror => "Mirror",
             Self::Statistics => "Statistics",
             Self::Writers => "Writers",
             Self::Proxies => "Proxies",
@@ -293,7 +297,7 @@ impl Checklist {
     fn remaining(&self, severity: Severity) -> Vec<Topic> {
         let blocks = |topic: &Topic| {
             let item = self.items.iter().find(|item| item.topic == *topic);
-            item.map_or(!matches!(topic, Topic::Proxies | Topic::Readers), |item| {
+            item.map_or(!matches!(topic, Topic::Mirror | Topic::Proxies | Topic::Readers), |item| {
                 item.findings.iter().any(|finding| finding.severity >= severity && !finding.is_among(&self.accepted))
             })
         };

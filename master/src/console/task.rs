@@ -79,6 +79,11 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
             let request = caller.request(pb::GetStatementCheckRequest { task: name.into(), with_statements });
             Tab::Statements(visit.api().get_statement_check(request).await?.into_inner().check)
         }
+        "mirror" => {
+            let with_statements = caller.may(Rpc::ShowStatements);
+            let request = caller.request(pb::GetMirrorRequest { task: name.into(), with_statements });
+            Tab::Mirror(visit.api().get_mirror(request).await?.into_inner().mirror)
+        }
         "config" => {
             let request = pb::GetCfgRequest { r#type: pb::CfgType::TaskType.into(), name: name.into() };
             Tab::Config(visit.api().get_cfg(caller.request(request)).await?.into_inner().cfg)
@@ -119,13 +124,16 @@ fn dump_directories(task: &TaskConfig) -> String {
 async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {
     let audit = pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
     let timeline = pb::GetTimelineRequest { task: task.into(), since_ms: 0 };
-    let (timeline, audit, cutovers) = tokio::join!(
+    let mirror = pb::GetMirrorRequest { task: task.into(), with_statements: false };
+    let (mirror, timeline, audit, cutovers) = tokio::join!(
+        visit.api().get_mirror(visit.caller.request(mirror)),
         visit.api().get_timeline(visit.caller.request(timeline)),
         visit.api().list_audit(visit.caller.request(audit)),
         cutover::list(visit, task),
     );
     let cutover = cutovers?.pop().map(Box::new);
-    Ok(Past { timeline: timeline?.into_inner(), commands: audit?.into_inner().records, cutover })
+    let mirror = mirror?.into_inner().mirror.map(Box::new);
+    Ok(Past { timeline: timeline?.into_inner(), commands: audit?.into_inner().records, cutover, mirror })
 }
 
 /// The tables of the validation report, and those that only replication knows.

@@ -141,6 +141,7 @@ requests! {
     RepairValidation       RepairValidation       repair_validation;
     OperateValidationError OperateValidationError operate_validation_error;
     CheckStatements        CheckStatements        check_statements;
+    Mirror                 Mirror                 mirror;
     StartCutover           StartCutover           start_cutover;
     OperateCutover         OperateCutover         operate_cutover;
     Rollback               Rollback               rollback;

@@ -1,6 +1,6 @@
 //! The leader's side of dm-proxy (ADR 81). The log tells the proxies what to do; the steps here wait for their reports.
 
-mod logins;
+pub(super) mod logins;
 mod membership;
 pub(crate) mod stream;
 
@@ -188,10 +188,7 @@ async fn census(
     hashes: &[(String, String)],
     shown: std::result::Result<Vec<NativeLogin>, String>,
 ) -> Surveyed {
-    let hashes = logins::proven(hashes, &shown?);
-    for hash in &hashes {
-        info!(proxy = proxy.name, addr = proxy.address, user = hash.user, "proxy receives an account's password hash");
-    }
+    let hashes = logins::hand_out(proxy, hashes, &shown?);
     match leading.proxies.ask(proxy, question::Body::Survey(Survey { hashes, ..survey.clone() })).await {
         answer::Body::Census(census) => Ok(census),
         answer::Body::Error(reason) => Err(reason),

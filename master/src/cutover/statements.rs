@@ -1,5 +1,7 @@
 //! The requests of `dmctl check-statements` and of the console's Statements tab.
 
+pub(crate) mod mirror;
+
 use std::{sync::Arc, time::Duration};
 
 use dm_cutover_machine::{EventRefusal, Options};

@@ -66,6 +66,9 @@ impl Error {
             | Self::CutOver
             | Self::ProxyRuns { .. }
             | Self::NoCutover { .. }
+            | Self::MirrorWithoutProxy { .. }
+            | Self::MirrorDuringCopy { .. }
+            | Self::NoMirror { .. }
             | Self::ProxyUnknown { .. }
             | Self::SharedTable { .. }
             | Self::ChangesNotValidated { .. }

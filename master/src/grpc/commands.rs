@@ -100,6 +100,7 @@ commands! {
     ValidationReport Operator query validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
 
     CheckStatements Operator write check_statements(CheckStatementsRequest) -> StatementCheckResponse = statements::check;
+    Mirror Operator write mirror(MirrorRequest) -> MirrorResponse = statements::mirror::operate;
 
     // scripts contain password hashes, so viewers get only the status
     Prepare Admin write prepare(PrepareRequest) -> PrepareResponse = cutover::prepare;
@@ -133,6 +134,7 @@ commands! {
         OperateLeader Admin;
         // statements contain row values, so viewers get only the causes
         GetStatementCheck Viewer;
+        GetMirror Viewer;
         ShowStatements Operator;
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
         Encrypt       Admin;
@@ -170,6 +172,11 @@ commands! {
         ) -> Result<Response<pb::StatementCheckResponse>, Status> {
             let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetStatementCheck };
             read!(self, request, rpc, GetStatementCheck, get_statement_check, statements::get)
+        }
+
+        async fn get_mirror(&self, request: Request<pb::GetMirrorRequest>) -> Result<Response<pb::MirrorResponse>, Status> {
+            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetMirror };
+            read!(self, request, rpc, GetMirror, get_mirror, statements::mirror::get)
         }
 
         async fn get_diagnostics(

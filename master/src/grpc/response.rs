@@ -154,6 +154,7 @@ plain_responses! {
     RepairValidationRequest => RepairValidationResponse,
     ValidationReportRequest => ValidationReportResponse,
     CheckStatementsRequest | GetStatementCheckRequest => StatementCheckResponse,
+    MirrorRequest | GetMirrorRequest => MirrorResponse,
     PrepareRequest => PrepareResponse,
     CheckCutoverRequest | CheckRollbackRequest => CheckCutoverResponse,
     StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest | RollbackRequest => CutoverResponse,

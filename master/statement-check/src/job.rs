@@ -21,9 +21,8 @@ use crate::{Proxied, Request};
 /// The `throttle` section of each subtask's file.
 pub type Throttles = BTreeMap<SourceId, Throttle>;
 
-/// The last [`Job`] of each task.
-#[derive(Default)]
-pub struct Jobs(Mutex<HashMap<TaskName, Arc<Job>>>);
+/// The last [`Job`] of each task, or its last [`Mirror`](crate::mirror::Mirror). Each has a token that stops it.
+pub struct Jobs<J = Job>(Mutex<HashMap<TaskName, Arc<J>>>);
 
 /// One check of a task's statements.
 pub struct Job {
@@ -39,25 +38,37 @@ pub struct Job {
     pub(crate) outcome: OnceLock<Result<(Report, Address), String>>,
 }
 
-impl Jobs {
+impl<J> Default for Jobs<J> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<J: AsRef<CancellationToken>> Jobs<J> {
     /// Stops the task's previous job, so that at most one loads its servers.
-    pub fn replace(&self, task: TaskName, job: Arc<Job>) {
+    pub fn replace(&self, task: TaskName, job: Arc<J>) {
         if let Some(previous) = self.all().insert(task, job) {
-            previous.cancel.cancel();
+            J::as_ref(&previous).cancel();
         }
     }
 
-    pub fn last(&self, task: &TaskName) -> Option<Arc<Job>> {
+    pub fn last(&self, task: &TaskName) -> Option<Arc<J>> {
         self.all().get(task).cloned()
     }
 
     /// Stops the jobs of tasks that no longer exist, and discards their logs and reports.
     pub fn retain(&self, exists: impl Fn(&TaskName) -> bool) {
-        self.all().extract_if(|task, _| !exists(task)).for_each(|(_, job)| job.cancel.cancel());
+        self.all().extract_if(|task, _| !exists(task)).for_each(|(_, job)| J::as_ref(&job).cancel());
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<TaskName, Arc<Job>>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<TaskName, Arc<J>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsRef<CancellationToken> for Job {
+    fn as_ref(&self) -> &CancellationToken {
+        &self.cancel
     }
 }
 

@@ -11,6 +11,7 @@ mod digests;
 mod item;
 mod job;
 mod message;
+pub mod mirror;
 mod run;
 mod session;
 mod trial;

@@ -48,6 +48,7 @@ pub enum Request {
     RepairValidation(pb::RepairValidationRequest),
     OperateValidationError(pb::OperateValidationErrorRequest),
     CheckStatements(pb::CheckStatementsRequest),
+    Mirror(pb::MirrorRequest),
     Prepare(pb::PrepareRequest),
     CheckCutover(pb::CheckCutoverRequest),
     StartCutover(pb::StartCutoverRequest),

@@ -6,7 +6,7 @@ use crate::{
     action::{Action, verbs},
     format,
     frame::Frame,
-    page::overview,
+    page::{overview, task},
     status::{
         LastKnown, Task,
         problem::{TaskProblem, suggested},
@@ -62,6 +62,20 @@ fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
         let html = overview::render(&frame(query), &status, &[]);
         let names: Vec<&str> = html.split("data-task=\"").skip(1).map(|rest| &rest[..4]).collect();
         assert_eq!((names[0], names.len()), (first, n_rows), "{query}");
+    }
+}
+
+#[test]
+fn the_mirror_tab_draws_both_servers_to_one_scale() {
+    let side =
+        |total_micros, plan: &str| Some(pb::MirroredSide { total_micros, plan: plan.into(), ..Default::default() });
+    let (source, target) = (side(1_000, "type=ref"), side(4_000, "type=ALL"));
+    let digest = pb::MirroredDigest { text: "SELECT <b>".into(), slower: true, source, target, ..Default::default() };
+    let report = pb::MirrorReport { state: "findings".into(), digests: vec![digest], ..Default::default() };
+    let (status, tab) = (response(vec![running("t", 0)]), task::Tab::Mirror(Some(report)));
+    let html = task::render(&frame(""), &status, &task::Setup::default(), &tab).unwrap();
+    for part in ["data-mirror=\"Slower\"", "width=\"25.00%\"", "width=\"100.00%\"", "type=ALL", "SELECT &lt;b&gt;"] {
+        assert!(html.contains(part), "{part} in {html}");
     }
 }
 

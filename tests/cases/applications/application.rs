@@ -6,6 +6,7 @@
 //! | `upgrade` | runs the application's schema upgrade, and adds content |
 //! | `use` | performs repeatable actions, each after `SET @action = 'name'`, and prints [`Outcomes`] as JSON |
 //! | `try` | does the same, and rolls each action back |
+//! | `page` | serves one request in a session of its own; only WordPress has this step |
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -39,7 +40,11 @@ impl Application {
     }
 
     pub(crate) async fn run(&self, step: &str, server: &Server) -> Result<String> {
-        output(self.driver, &[&self.folder, &server.port().to_string(), step, &self.fixes.join("\n")]).await
+        self.run_at(step, server.port()).await
+    }
+
+    pub(crate) async fn run_at(&self, step: &str, port: u16) -> Result<String> {
+        output(self.driver, &[&self.folder, &port.to_string(), step, &self.fixes.join("\n")]).await
     }
 
     pub(crate) async fn outcomes(&self, step: &str, server: &Server) -> Result<Outcomes> {

@@ -6,7 +6,9 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerOptions, Version,
     cluster::{Cluster, Options},
-    config_text, wait,
+    config_text,
+    proxy::{Proxy, start_mirror},
+    wait,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -84,6 +86,19 @@ impl Migration {
         let mut answer = self.cluster.dmctl().json(&["check-statements", self.name, origin]).await?;
         ensure!(answer["check"]["state"].as_str().is_some_and(|it| it != "failed"), "{answer:#}");
         Ok(answer["check"].take())
+    }
+
+    pub(crate) async fn proxy(&self) -> Result<Proxy> {
+        Proxy::start(&self.cluster, self.name, "proxy", &[]).await
+    }
+
+    /// Mirrors `usage`, prints the report as an operator sees it, and returns it.
+    pub(crate) async fn mirror(&self, usage: impl Future<Output = Result<()>>) -> Result<Value> {
+        start_mirror(&self.cluster, self.name).await?;
+        usage.await?;
+        let mut answer = self.cluster.dmctl().json(&["mirror", self.name, "--stop"]).await?;
+        println!("{}", self.cluster.dmctl().run(&["mirror", self.name, "--stop", "--output=table"]).await?.stdout);
+        Ok(answer["mirror"].take())
     }
 
     /// Cuts over, and accepts the differences between the servers that the checklist still reports.

@@ -17,8 +17,8 @@ pub(crate) const TASK: &str = "<xss> \"it's\" &x=#/../🦀";
 pub(crate) const OVERVIEW: &str = "/dashboard/";
 pub(crate) const CLUSTER: &str = "/dashboard/cluster";
 pub(crate) const HISTORY: &str = "/dashboard/history";
-pub(crate) const TABS: [&str; 8] =
-    ["", "tables", "shards", "differences", "statements", "timeline", "cutover", "config"];
+pub(crate) const TABS: [&str; 9] =
+    ["", "tables", "shards", "differences", "statements", "mirror", "timeline", "cutover", "config"];
 pub(crate) const REPLICATING: &str = "data-state=\"Replicating\"";
 
 pub(crate) struct Fixture {

@@ -25,9 +25,18 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
     let run = shop.migrate("SRC/shop DST")?.prints("In sync").await?.prints("Replicating  lag 0 s").await?;
     let run = run.prints("Validated    3 of 3 tables, no differences").await?;
     ensure!(
-        ["3 tables", "user_names", "audit", "Copied", "prepare shop", "check-statements shop", "rollback shop"]
-            .iter()
-            .all(|it| run.output().contains(it)),
+        [
+            "3 tables",
+            "user_names",
+            "audit",
+            "Copied",
+            "prepare shop",
+            "mirror shop",
+            "check-statements shop",
+            "rollback shop"
+        ]
+        .iter()
+        .all(|it| run.output().contains(it)),
         "{}",
         run.output()
     );

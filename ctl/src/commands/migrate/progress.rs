@@ -162,13 +162,18 @@ impl Progress {
         let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
         if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
             self.was_in_sync = true;
-            let [prepare, check, cutover, rollback] =
-                ["prepare", "check-statements", "cutover", "rollback"].map(|name| self.command(name));
+            let [prepare, mirror, check, cutover, rollback] =
+                ["prepare", "mirror", "check-statements", "cutover", "rollback"].map(|name| self.command(name));
+            // Only a task that can have a proxy can be mirrored.
+            let trial = match self.proxy_hint {
+                Some(_) => format!("{mirror}    # with the proxy below; without it:\n{check}"),
+                None => check,
+            };
             let text = if self.is_way_back {
                 "the former source has the target's changes".to_owned()
             } else {
                 format!(
-                    "In a second terminal, run the checks, and then move the application:\n{prepare}\n{check}\n\
+                    "In a second terminal, run the checks, and then move the application:\n{prepare}\n{trial}\n\
                      {cutover} --dry-run\n{cutover}\nTo move it back: {rollback}"
                 )
             };

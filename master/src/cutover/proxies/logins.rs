@@ -2,18 +2,19 @@
 //!
 //! With a hash and one login, a proxy can log in as that account. It gets the hash only for a login that it shows, so it
 //! cannot obtain an account that has never used it. Verifying a login also confirms a guessed password. So only the leader
-//! begins this exchange, during a dry run or a cutover, and it verifies one login for each user name.
+//! begins this exchange, during a dry run, a mirror or a cutover, and each time it verifies one login for each user name.
 
 use std::collections::BTreeMap;
 
 use dm_proto::proxy::{LoginsRequest, NativeHash, NativeLogin, answer, question};
 use dm_proxy_protocol::handshake::{Plugin, Proof};
 use dm_state::record::Proxy;
+use tracing::info;
 
 use crate::leader_state::LeaderState;
 
 /// The logins that `proxy` cannot repeat, or why it has not answered.
-pub(super) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<NativeLogin>, String> {
+pub(in crate::cutover) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<NativeLogin>, String> {
     match leading.proxies.ask(proxy, question::Body::Logins(LoginsRequest {})).await {
         answer::Body::Logins(shown) => Ok(shown.logins),
         answer::Body::Error(reason) => Err(reason),
@@ -23,8 +24,21 @@ pub(super) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<Nati
     }
 }
 
+/// The hashes that `proxy` gets for showing `logins`. Each one is logged.
+pub(in crate::cutover) fn hand_out(
+    proxy: &Proxy,
+    hashes: &[(String, String)],
+    logins: &[NativeLogin],
+) -> Vec<NativeHash> {
+    let hashes = proven(hashes, logins);
+    for hash in &hashes {
+        info!(proxy = proxy.name, addr = proxy.address, user = hash.user, "proxy receives an account's password hash");
+    }
+    hashes
+}
+
 /// Those of `hashes`, which are pairs of user name and hash, from whose password one of `logins` was computed.
-pub(super) fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash> {
+fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash> {
     let by_user: BTreeMap<&[u8], &NativeLogin> = logins.iter().map(|login| (&login.user[..], login)).collect();
     let proof = |login: &NativeLogin| Proof {
         plugin: Plugin::Native,

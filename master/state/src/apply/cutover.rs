@@ -37,11 +37,15 @@ pub struct AdvanceCutover {
 }
 
 impl AdvanceCutover {
-    /// Whether the event has the id of a finding, the evidence of an item or the item Readers, which older masters cannot read.
+    /// Whether the event has the id of a finding, the evidence of an item or the item Mirror or Readers, which
+    /// older masters cannot read.
     pub(crate) fn has_finding_ids(&self) -> bool {
         let has_id = |finding: &Finding| finding.id.is_some();
-        let is_new =
-            |item: &Item| item.topic == Topic::Readers || item.evidence.is_some() || item.findings.iter().any(has_id);
+        let is_new = |item: &Item| {
+            matches!(item.topic, Topic::Mirror | Topic::Readers)
+                || item.evidence.is_some()
+                || item.findings.iter().any(has_id)
+        };
         matches!(&self.event, Event::Checked { checklist, .. } if checklist.items.iter().any(is_new))
             || matches!(&self.event, Event::Found(findings) if findings.iter().any(has_id))
     }

@@ -67,8 +67,8 @@ impl World {
 
     fn run_until(&mut self, t: usize, end: Option<Step>) {
         while let Some(step) = self.state.cutover(&task(t)).unwrap().cutover.step.filter(|it| Some(*it) != end) {
-            // A cluster of version 5 has no item Readers.
-            let topics = Topic::ALL.into_iter().filter(|topic| *topic != Topic::Readers);
+            // A cluster of version 5 has neither the item Mirror nor Readers.
+            let topics = Topic::ALL.into_iter().filter(|topic| !matches!(topic, Topic::Mirror | Topic::Readers));
             let items = topics.map(|topic| Item::new(topic, "", vec![])).collect();
             let event = if step == Step::Check {
                 Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan: Plan::default() }

@@ -74,6 +74,7 @@ outcomes! {
     OperateValidationErrorResponse;
     CutoverResponse;
     StatementCheckResponse;
+    MirrorResponse;
     TransferLeaderResponse;
     DrainWorkerResponse;
     TransferSourceResponse;

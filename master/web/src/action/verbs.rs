@@ -27,6 +27,8 @@ pub static ALL: &[&Verb] = &[
     &REPAIR,
     &IGNORE,
     &CHECK_STATEMENTS,
+    &STOP_MIRROR,
+    &MIRROR,
     &prepare::PREPARE,
     &cutover::DRY_RUN,
     &cutover::REHEARSE,
@@ -343,6 +345,33 @@ pub static CHECK_STATEMENTS: Verb = Verb {
         let (task, forget_log) = (it.get("task").to_owned(), it.has("forget-log"));
         Request::CheckStatements(pb::CheckStatementsRequest { task, forget_log, ..Default::default() })
     },
+};
+
+pub static MIRROR: Verb = Verb {
+    name: "mirror",
+    label: "Mirror",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "For ten minutes, the task's proxies also run the application's plain reads in the target, and only \
+        prepare its writes there. The report replaces that of the last mirror.",
+    risk: "",
+    done: "Mirror started.",
+    tab: "mirror",
+    request: |it| Request::Mirror(pb::MirrorRequest { task: it.get("task").into(), ..Default::default() }),
+};
+
+pub static STOP_MIRROR: Verb = Verb {
+    name: "mirror --stop",
+    label: "Stop mirror",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "The mirror ends now, and reports what it has tried so far.",
+    risk: "",
+    done: "The mirror is ending.",
+    tab: "mirror",
+    request: |it| Request::Mirror(pb::MirrorRequest { task: it.get("task").into(), stop: true, ..Default::default() }),
 };
 
 pub static LEAD: Verb = Verb {

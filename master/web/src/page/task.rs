@@ -2,6 +2,7 @@
 
 pub mod cutover;
 mod differences;
+mod mirror;
 mod pipeline;
 mod shards;
 mod stages;
@@ -87,6 +88,8 @@ pub struct Past {
     pub commands: Vec<pb::AuditRecord>,
     /// The last one.
     pub cutover: Option<Box<pb::CutoverStatus>>,
+    /// The last one, without its statements.
+    pub mirror: Option<Box<pb::MirrorReport>>,
 }
 
 /// A tab with its data.
@@ -100,6 +103,8 @@ pub enum Tab {
     Timeline(Past),
     /// The last check, if the leader has one.
     Statements(Option<pb::StatementCheck>),
+    /// The last mirror, if the leader has one.
+    Mirror(Option<pb::MirrorReport>),
     Cutover(Past, cutover::Details),
     /// The task file without its passwords.
     Config(String),
@@ -118,6 +123,7 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
         Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
         Tab::Statements(check) => ("statements", statements::render(frame, task.name, check.as_ref())),
+        Tab::Mirror(report) => ("mirror", mirror::render(frame, task.name, report.as_ref())),
         Tab::Cutover(past, details) => ("cutover", cutover::render(frame, task.name, past, details)),
         Tab::Config(text) => {
             let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
@@ -171,6 +177,7 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
         setup.merges_shards.then_some(("shards", "Shard DDL", n_locks)),
         (!setup.dumps).then_some(("differences", "Differences", task.n_differences())),
         (!setup.dumps).then_some(("statements", "Statements", 0)),
+        (setup.replicates && !setup.merges_shards).then_some(("mirror", "Mirror", 0)),
         Some(("timeline", "Timeline", 0)),
         setup.replicates.then_some(("cutover", "Cutover", 0)),
         Some(("config", "Task file", 0)),

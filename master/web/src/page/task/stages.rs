@@ -1,10 +1,10 @@
 //! Where a task is on the way from the precheck to the cutover.
 
 use dm_model::human::{self, count, plural};
-use dm_proto::pb::{Stage, UnitType};
+use dm_proto::pb::{AuditRecord, MirrorReport, Stage, UnitType};
 use maud::Markup;
 
-use super::{Past, Setup};
+use super::{Past, Setup, mirror};
 use crate::{
     status::{Look, State, Task, cutover::Cutover},
     ui::{self, Step, Tone},
@@ -60,15 +60,36 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         (Step::Pending, "Not ready".into())
     };
     let way_back = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
+    let optional = || (Step::Pending, "Optional".to_owned());
+    let is_prepared = past.commands.iter().any(is_applied_preparation);
+    let prepare = if is_prepared { (Step::Done, "Applied".into()) } else { optional() };
+    let mirror = past.mirror.as_deref().map_or_else(optional, mirror_stage);
+    let moves_forward = setup.replicates && !setup.is_reverse;
     let stages = [
         Some(("Check", (Step::Done, "Complete".to_owned()))),
         Some((if setup.dumps { "Dump" } else { "Copy" }, copy)),
         setup.replicates.then_some(("Catch up", catch_up)),
         (!setup.dumps).then_some(("Validate", validate)),
+        moves_forward.then_some(("Prepare", prepare)),
+        (moves_forward && !setup.merges_shards).then_some(("Mirror", mirror)),
         setup.replicates.then_some(("Cutover", cutover)),
         (setup.replicates && !setup.merges_shards).then_some(("Rollback", way_back)),
     ];
     ui::steps(&stages.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect::<Vec<_>>())
+}
+
+fn is_applied_preparation(record: &AuditRecord) -> bool {
+    let is_dry_run = record.command.split(' ').any(|word| word == "--dry-run");
+    record.command.starts_with("prepare ") && !is_dry_run && record.outcome == "done"
+}
+
+fn mirror_stage(report: &MirrorReport) -> (Step, String) {
+    match mirror::look(report) {
+        (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => {
+            (Step::Done, format!("{}% tried", report.tried_percent))
+        }
+        (tone, state, _) => (Step::Current(tone), state.into()),
+    }
 }
 
 /// For example `3 of 4 tables`.

@@ -68,7 +68,7 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
     }
 }
 
-fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Markup {
+pub(super) fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Markup {
     let list = html! { ul.checklist.causes { @for it in groups { (group(it)) } } };
     html! { @if !groups.is_empty() { (ui::card(id, title, "", list)) } }
 }
@@ -76,10 +76,12 @@ fn groups(id: &str, title: &str, groups: &[pb::StatementGroup]) -> Markup {
 fn group(group: &pb::StatementGroup) -> Markup {
     let tone = match group.effect() {
         Some(StatementEffect::NotChecked) => Tone::Neutral,
-        Some(StatementEffect::FullScan) => Tone::Warn,
+        Some(StatementEffect::FullScan | StatementEffect::Slower) => Tone::Warn,
         Some(StatementEffect::Refused | StatementEffect::DifferentAnswer | StatementEffect::Schema) | None => Tone::Bad,
     };
     let pb::StatementCount { kinds, calls } = group.count.unwrap_or_default();
+    // The ranking of a mirror shows these statements.
+    let is_ranked = group.effect() == Some(StatementEffect::Slower);
     let (open, folded) = group.statements.split_at(group.statements.len().min(1));
     html! {
         li data-effect=(group.effect) {
@@ -88,7 +90,7 @@ fn group(group: &pb::StatementGroup) -> Markup {
             div.stack {
                 p.message { (ui::prose(&group.msg)) }
                 @for it in open { (statement(tone, it)) }
-                @if open.is_empty() && kinds > 0 && tone != Tone::Neutral {
+                @if open.is_empty() && kinds > 0 && tone != Tone::Neutral && !is_ranked {
                     p.muted { "Only operators and admins can see the statements." }
                 }
                 @if !folded.is_empty() {

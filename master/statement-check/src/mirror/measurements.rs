@@ -1,0 +1,97 @@
+//! The last answer of each proxy, and their sum for each digest. A proxy's numbers are untrusted, so sums saturate.
+
+use std::collections::BTreeMap;
+
+use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
+use dm_statement::verdict::latency::Histogram;
+
+/// What the proxies have answered during one mirror, by the UUID of their process. A result has the totals since the
+/// start, so it replaces the previous one. That of a proxy which has died or left still counts.
+#[derive(Default)]
+pub struct Measurements(BTreeMap<String, Contribution>);
+
+/// What one process has answered.
+#[derive(Default)]
+pub(super) struct Contribution {
+    pub(super) name: String,
+    pub(super) result: Option<MirrorResult>,
+    /// Why its last answer was no result.
+    pub(super) error: Option<String>,
+}
+
+/// One digest in all proxies.
+#[derive(Default)]
+pub(super) struct Digest<'a> {
+    pub(super) id: u64,
+    pub(super) database: &'a str,
+    pub(super) text: &'a str,
+    pub(super) n_calls: u64,
+    pub(super) n_timeouts: u64,
+    pub(super) errors: Vec<&'a MirrorError>,
+    pub(super) source: Timing<'a>,
+    pub(super) target: Timing<'a>,
+}
+
+/// One digest on one server.
+#[derive(Default)]
+pub(super) struct Timing<'a> {
+    pub(super) histogram: Histogram,
+    pub(super) total_micros: u64,
+    pub(super) plan: &'a str,
+}
+
+impl Measurements {
+    /// Notes the answer of the process `instance_uuid`, or why it has none.
+    pub fn record(&mut self, instance_uuid: &str, name: &str, answer: Result<MirrorResult, String>) {
+        let contribution = self.0.entry(instance_uuid.to_owned()).or_default();
+        name.clone_into(&mut contribution.name);
+        match answer {
+            Ok(result) => (contribution.result, contribution.error) = (Some(result), None),
+            Err(reason) => contribution.error = Some(reason),
+        }
+    }
+
+    pub(super) fn contributions(&self) -> impl Iterator<Item = &Contribution> {
+        self.0.values()
+    }
+
+    /// The most added time first, and then the most calls.
+    pub(super) fn digests(&self) -> Vec<Digest<'_>> {
+        let mut by_id: BTreeMap<u64, Digest<'_>> = BTreeMap::new();
+        for part in self.0.values().filter_map(|proxy| proxy.result.as_ref()).flat_map(|result| &result.digests) {
+            by_id.entry(part.id).or_default().add(part);
+        }
+        let mut digests = Vec::from_iter(by_id.into_values());
+        digests.sort_by_key(|digest| std::cmp::Reverse((digest.added_micros(), digest.n_calls)));
+        digests
+    }
+}
+
+impl<'a> Digest<'a> {
+    /// Negative if the target is faster.
+    pub(super) fn added_micros(&self) -> i64 {
+        let signed = |timing: &Timing<'_>| i64::try_from(timing.total_micros).unwrap_or(i64::MAX);
+        signed(&self.target) - signed(&self.source)
+    }
+
+    fn add(&mut self, part: &'a MirrorDigest) {
+        (self.id, self.database, self.text) = (part.id, part.database.as_str(), part.text.as_str());
+        self.n_calls = self.n_calls.saturating_add(part.calls);
+        self.n_timeouts = self.n_timeouts.saturating_add(part.timeouts);
+        self.errors.extend(&part.errors);
+        self.source.add(part.source.as_ref());
+        self.target.add(part.target.as_ref());
+        // Both plans must be for the same values, so they come from one proxy.
+        if self.source.plan.is_empty() || !(part.source_plan.is_empty() || part.target_plan.is_empty()) {
+            (self.source.plan, self.target.plan) = (part.source_plan.as_str(), part.target_plan.as_str());
+        }
+    }
+}
+
+impl Timing<'_> {
+    fn add(&mut self, latency: Option<&MirrorLatency>) {
+        let Some(latency) = latency else { return };
+        self.histogram.add(latency.calls.iter().map(|(micros, n_calls)| (*micros, *n_calls)));
+        self.total_micros = self.total_micros.saturating_add(latency.total_micros);
+    }
+}

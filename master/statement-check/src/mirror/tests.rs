@@ -1,0 +1,92 @@
+//! From the answers of proxies to the report and the checklist's item.
+
+use dm_cutover_machine::checklist::{Item, Severity};
+use dm_model::TaskName;
+use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
+
+use super::*;
+
+fn query(id: u64, calls: u64, source_micros: u64, target_micros: u64) -> MirrorDigest {
+    let latency = |micros: u64| Some(MirrorLatency { total_micros: micros * calls, calls: [(micros, calls)].into() });
+    let (source, target) = (latency(source_micros), latency(target_micros));
+    let (text, source_plan, target_plan) = (format!("SELECT secret{id}"), "secret ref".into(), "secret ALL".into());
+    MirrorDigest { id, text, calls, source, target, source_plan, target_plan, ..Default::default() }
+}
+
+fn failing(id: u64, text: &str, calls: u64, number: u32) -> MirrorDigest {
+    let errors = vec![MirrorError { number, calls, message: "secret".into(), user: "app".into() }];
+    MirrorDigest { id, text: text.into(), calls, errors, ..Default::default() }
+}
+
+fn result(digests: Vec<MirrorDigest>) -> MirrorResult {
+    MirrorResult { statements: digests.iter().map(|digest| digest.calls).sum(), digests, ..Default::default() }
+}
+
+/// `answers` are in the order of their arrival, each with its proxy.
+fn finished(answers: Vec<(&str, Result<MirrorResult, String>)>) -> Mirror {
+    let mut measurements = Measurements::default();
+    for (name, answer) in answers {
+        measurements.record(name, name, answer);
+    }
+    let mirror = Mirror::new(1, UnixMillis(0), Duration::from_secs(600), CancellationToken::new());
+    mirror.finish(&measurements);
+    mirror
+}
+
+fn item(mirror: &Mirror) -> Item {
+    mirror.checklist_item(&TaskName::parse("shop").unwrap(), UnixMillis(60_000))
+}
+
+#[test]
+fn proxies_are_added_up_and_many_short_calls_outrank_a_few_long_ones() {
+    let mirror = finished(vec![
+        ("a", Ok(result(vec![query(1, 1, 100, 400)]))),
+        ("a", Ok(result(vec![query(1, 1_000, 100, 400), query(2, 2, 100, 90_000), query(3, 5, 900, 100)]))),
+        ("b", Ok(result(vec![query(1, 1_000, 100, 400), query(2, 2, 100, 90_000)]))),
+    ]);
+    let report = mirror.to_message(Detail::Statements);
+    let ranking = Vec::from_iter(report.digests.iter().map(|it| (it.calls, it.added_micros, it.slower)));
+    assert_eq!(ranking, [(2_000, 600_000, false), (4, 359_600, true), (5, -4_000, false)]);
+    assert_eq!(report.summary, "1 finding. Tried 100% of 2,009 calls from dm-proxy a, b; timed 3 of 3 digests.");
+    assert_eq!(item(&mirror).severity(), Some(Severity::Warning));
+}
+
+#[test]
+fn refusals_block_and_only_operators_see_values() {
+    let mut counting = failing(3, "SELECT SQL_CALC_FOUND_ROWS secret FROM t", 1, 1235);
+    counting.errors[0].message += ", use tidb_enable_noop_functions to enable these functions";
+    let digests = vec![
+        failing(1, "UPDATE secret SET a = ?", 3, 1142),
+        failing(2, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", 2, 8048),
+        counting,
+        query(4, 20, 100, 100),
+    ];
+    let mirror = finished(vec![("a", Ok(result(digests)))]);
+    let report = mirror.to_message(Detail::Statements);
+    assert_eq!(
+        Vec::from_iter(report.findings.iter().map(|group| group.msg.as_str())),
+        [
+            "The account `app` lacks a privilege in the target (error 1142)",
+            "The target refuses a SET or transaction statement (error 8048)",
+            "The target refuses SQL_CALC_FOUND_ROWS (error 1235)",
+        ]
+    );
+    assert_eq!(report.findings[0].statements[0].observation, "error 1142: secret");
+    assert_eq!(item(&mirror).severity(), Some(Severity::Blocks));
+    assert!(!format!("{:?} {:?}", mirror.to_message(Detail::Causes), item(&mirror)).contains("secret"));
+}
+
+#[test]
+fn what_was_not_tried_lowers_the_share_and_is_never_ok() {
+    let digests = vec![query(1, 60, 100, 100), failing(2, "SELECT ?", 10, 1205)];
+    let partial = MirrorResult { statements: 150, unrelated: 50, dropped: 30, ..result(digests) };
+    let mirror = finished(vec![("a", Ok(partial)), ("a", Err("it is silent".into()))]);
+    let report = mirror.to_message(Detail::Causes);
+    assert_eq!((report.state(), report.tried_percent), (Some(StatementCheckState::NotChecked), 60));
+    assert_eq!(Vec::from_iter(report.gaps.iter().map(|gap| gap.count.unwrap().calls)), [30, 10, 0]);
+    assert_eq!(item(&mirror).evidence.as_deref(), Some("60% of 100 mirrored calls"));
+
+    let idle = item(&finished(vec![("a", Ok(result(Vec::new())))]));
+    assert_eq!((idle.severity(), idle.evidence), (Some(Severity::NotChecked), None));
+    assert_eq!(item(&finished(vec![("a", Ok(result(vec![query(1, 60, 100, 100)])))])).severity(), None);
+}
