@@ -23,6 +23,8 @@ pub(crate) struct Diagnostics {
     conditions: Option<Vec<Condition>>,
     /// The session has moved, and has not advanced a sequence since.
     pub(crate) has_lost_sequences: bool,
+    /// When the values were saved, the client's charset had characters whose second byte is ASCII.
+    pub(crate) has_ambiguous_charset: bool,
 }
 
 struct Condition {
@@ -89,6 +91,10 @@ impl Diagnostics {
             // A definition keeps its calls.
             ([verb, ..], _) if verb.is("create") || verb.is("alter") => return text.to_vec(),
             _ if self.misses_sequence(effects) => return REFUSAL.to_vec(),
+            // What seems to be a call may be inside a string.
+            _ if self.has_ambiguous_charset && effects.footprint.has(&Trace::DependsOnCharset) => {
+                return REFUSAL.to_vec();
+            }
             ([verb, ..], Some(_)) if verb.is("get") || verb.is("execute") => return REFUSAL.to_vec(),
             ([verb, list, ..], Some(conditions)) if verb.is("show") && is_list(list) => {
                 let shown = conditions.iter().filter(|condition| condition.is_error || list.is("warnings"));

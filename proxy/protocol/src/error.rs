@@ -83,4 +83,6 @@ pub enum Untracked {
     Charset,
     #[error("more statements, names or data than the proxy keeps")]
     Size,
+    #[error("SET NAMES while it had a lock or temporary table whose name is not ASCII")]
+    Reencoded,
 }

@@ -8,8 +8,8 @@ use mysql_common::constants::ColumnType as Type;
 use crate::link::{Client, Value};
 use crate::prepared::Definition;
 use crate::settings::Settings;
-use crate::sql::{self, Footprint, Trace};
-use crate::{Error, Link, Pin};
+use crate::sql::{self, Escapes, Footprint, Trace};
+use crate::{Error, Link, Pin, Untracked};
 
 /// Variables that every capture reads.
 const ALWAYS_READ: [&str; 7] = [
@@ -158,24 +158,48 @@ async fn evaluate_valid<const N: usize>(
 }
 
 /// Asks the server whether the session has a temporary table or a lock.
-pub(crate) async fn probe(client: &mut Client<'_, impl Link>, resource: &Trace) -> Result<Option<Pin>, Error> {
-    let result = if let Trace::TemporaryTable(database, name) = resource {
+pub(crate) async fn probe(
+    client: &mut Client<'_, impl Link>,
+    resource: &Trace,
+    escapes: Escapes,
+) -> Result<Option<Pin>, Error> {
+    if let Trace::TemporaryTable(database, name) = resource {
         let query = [&b"SHOW CREATE TABLE "[..], &sql::identifier(database), b".", &sql::identifier(name)].concat();
         let is_temporary =
             |[_, definition]: &[Value; 2]| definition.to_text().replace('\0', "").starts_with("CREATE TEMPORARY");
         let pin = Pin::TemporaryTable(format!("{}.{}", sql::printable(database), sql::printable(name)));
-        client.rows(&query).await.map(|rows| rows.iter().any(is_temporary).then_some(pin))
+        Ok(or_absent(client.rows(&query).await.map(|rows| rows.iter().any(is_temporary)))?.then_some(pin))
     } else if let Trace::Lock(name) = resource {
-        let is_held = format!("(IS_USED_LOCK({})=CONNECTION_ID())", sql::string(name));
-        client.values([&is_held]).await.map(|[is_held]| (is_held.to_text() == "1").then_some(Pin::UserLock))
+        probe_lock(client, name, escapes).await
     } else {
         Ok(None)
-    };
-    match result {
+    }
+}
+
+/// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in `character_set_connection`. So the probe
+/// repeats the client's literal. A binary one finds the lock of a stored program, whose text DM has read in UTF-8.
+async fn probe_lock(client: &mut Client<'_, impl Link>, name: &[u8], escapes: Escapes) -> Result<Option<Pin>, Error> {
+    let Some(own) = sql::client_string(name, escapes) else { return Ok(Some(Pin::Untracked(Untracked::Charset))) };
+    let mut literals = vec![own];
+    if !name.is_ascii() {
+        literals.push(format!("X'{}'", hex::encode(name)).into_bytes());
+    }
+    for literal in literals {
+        let groups = [[[&b"(IS_USED_LOCK("[..], &literal, b")=CONNECTION_ID())"].concat()]];
+        let rows = client.evaluate(&groups).await;
+        if or_absent(rows.map(|rows| rows.iter().any(|[is_held]| is_held.to_text() == "1")))? {
+            return Ok(Some(Pin::UserLock));
+        }
+    }
+    Ok(None)
+}
+
+fn or_absent(is_present: Result<bool, Error>) -> Result<bool, Error> {
+    match is_present {
         // No such object, an impossible name, or no privilege, which a session's own temporary table does not need.
         Err(Error::Pinned(Pin::Unreadable(
             1044 | 1046 | 1049 | 1059 | 1102 | 1103 | 1109 | 1142 | 1146 | 3057 | 4163,
-        ))) => Ok(None),
+        ))) => Ok(false),
         result => result,
     }
 }

@@ -6,7 +6,7 @@ mod programs;
 mod scanner;
 
 pub(crate) use footprint::{Footprint, Trace};
-pub(crate) use lexer::{Escapes, Kind, Token, tokens};
+pub(crate) use lexer::{Escapes, Kind, Token, certain_tokens, tokens};
 pub use programs::Programs;
 pub(crate) use scanner::{Effects, MAX_NAME_BYTES, Scanner};
 
@@ -20,6 +20,22 @@ pub(crate) fn string(bytes: &[u8]) -> String {
         Ok(text) if !text.contains(['\\', '\0']) => format!("'{}'", text.replace('\'', "''")),
         _ => format!("X'{}'", hex::encode(bytes)),
     }
+}
+
+/// A literal in the client's charset, which the server converts as it converts the client's own. `None` if the literal
+/// would depend on which charset that is.
+pub(crate) fn client_string(bytes: &[u8], escapes: Escapes) -> Option<Vec<u8>> {
+    let mut literal = vec![b'\''];
+    for &byte in bytes {
+        let is_escape = byte == b'\\' && escapes == Escapes::On;
+        if is_escape && !literal.last().is_some_and(u8::is_ascii) {
+            return None;
+        }
+        literal.extend((is_escape || byte == b'\'').then_some(byte));
+        literal.push(byte);
+    }
+    literal.push(b'\'');
+    Some(literal)
 }
 
 /// A name for a message.
@@ -37,10 +53,10 @@ pub(crate) fn excerpt(text: &[u8], escapes: Escapes) -> String {
     format!("{:.120}", words.join(" "))
 }
 
-/// Replaces the connection id of each `KILL [HARD | SOFT] [CONNECTION | QUERY] id`.
+/// Replaces the connection id of each `KILL [HARD | SOFT] [CONNECTION | QUERY] id` that is one in every charset.
 pub(crate) fn redirect_kill(text: &[u8], escapes: Escapes, kill_id: &dyn Fn(u64) -> u64) -> Vec<u8> {
     let mut text = text.to_vec();
-    for statement in tokens(&text, escapes).rsplit(|token| token.is(";")) {
+    for statement in certain_tokens(&text, escapes).rsplit(|token| token.is(";")) {
         let is_noise =
             |token: &Token| ["hard", "soft", "connection", "query", "tidb", "(", ")"].iter().any(|word| token.is(word));
         if let [verb, target] = statement.iter().filter(|token| !is_noise(token)).collect::<Vec<_>>()[..]

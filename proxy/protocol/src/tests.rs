@@ -70,6 +70,14 @@ fn kill_gets_the_servers_id() {
 }
 
 #[test]
+fn what_may_be_a_value_in_gbk_is_not_rewritten() {
+    // In GBK, BF 5C is one character, and the quote after it is escaped.
+    let insert = b"\x03INSERT INTO t VALUES ('\xbf\x5c\\';KILL 1;')";
+    assert_eq!(run(&mut session(), insert), insert);
+    assert_eq!(run(&mut session(), b"\x03/* \xbf\x5c */ KILL 1"), b"\x03/* \xbf\x5c */ KILL  1001");
+}
+
+#[test]
 fn another_account_or_resource_group_pins_the_session() {
     for command in [&b"\x03SET SESSION AUTHORIZATION guest"[..], b"\x03SET RESOURCE GROUP batch"] {
         let mut session = session();

@@ -53,9 +53,7 @@ impl SessionTracker {
     ) -> Result<State, Error> {
         let (mut settings, last_insert_id) = self.read_settings(client).await?;
         self.pin(idle_transactions).map_or(Ok(()), Err)?;
-        if footprint.has(&Trace::DependsOnCharset)
-            && AMBIGUOUS_CHARSETS.contains(&settings.variables["character_set_client"].as_str())
-        {
+        if footprint.has(&Trace::DependsOnCharset) && self.diagnostics.has_ambiguous_charset {
             return Err(Pin::Untracked(Untracked::Charset).into());
         }
         self.probe(client, &footprint).await?.map_or(Ok(()), Err)?;
@@ -116,6 +114,7 @@ impl SessionTracker {
         self.transaction.on_status(client.status);
         let results_charset = Some(word(&results)).filter(|name| !name.is_empty());
         self.diagnostics.save(&found_rows, &conditions, results_charset.as_deref().unwrap_or("utf8"));
+        self.diagnostics.has_ambiguous_charset = AMBIGUOUS_CHARSETS.contains(&setting(&charset).as_str());
         (self.database, self.is_database_uncertain) = (database.bytes, false);
         if self.database.as_ref().is_some_and(|name| !name.is_ascii()) {
             let [converted] = client.values([&format!("CONVERT(DATABASE() USING {})", word(&charset))]).await?;
@@ -144,7 +143,7 @@ impl SessionTracker {
         let mut found = None;
         self.n_unprobed = 0;
         for resource in footprint.resources() {
-            match snapshot::probe(client, resource).await? {
+            match snapshot::probe(client, resource, self.transaction.escapes()).await? {
                 None => drop(self.footprint.0.remove(resource)),
                 pin => found = found.or(pin),
             }
@@ -165,7 +164,9 @@ impl SessionTracker {
     }
 
     fn needs_probe(&self) -> bool {
-        self.n_unprobed > MAX_UNPROBED && self.transaction.pin(IdleTransactions::Wait).is_none()
+        // Afterwards, no query could find what these names have meant.
+        let loses_names = self.command.effects.changes_charset && self.footprint.has_non_ascii_resource();
+        (self.n_unprobed > MAX_UNPROBED || loses_names) && self.transaction.pin(IdleTransactions::Wait).is_none()
     }
 
     /// Runs the queries that must precede the client's command, and appends the command to `to_server`.

@@ -128,7 +128,10 @@ impl SessionTracker {
         }
         // A prepared KILL or BEGIN runs as text; the response is the same.
         let statement = self.statements.by_id.get(&command.statement_id);
-        if (command.effects.kills || statement.is_some_and(|statement| statement.definition.is_begin()))
+        // In GBK, the tokens of this statement may be others, and a parameter could end up inside a string.
+        let is_ambiguous = statement.is_some() && command.effects.footprint.has(&Trace::DependsOnCharset);
+        if !is_ambiguous
+            && (command.effects.kills || statement.is_some_and(|statement| statement.definition.is_begin()))
             && let Some(text) = command.sql(&self.statements)
         {
             if let Some(statement) = self.statements.by_id.get_mut(&mem::take(&mut command.statement_id)) {
@@ -281,6 +284,9 @@ impl SessionTracker {
             self.database.clone_from(&effects.database);
         }
         self.is_database_uncertain |= effects.database.is_some() && !has_succeeded && effects.n_statements > 1;
+        if effects.changes_charset && self.footprint.has_non_ascii_resource() {
+            self.footprint.add(Trace::Untracked(Untracked::Reencoded));
+        }
         // The change was in the tail of a long command, or the prelude has failed.
         if effects.changes_context && self.statements.use_current_context() {
             self.footprint.add(Trace::Untracked(Untracked::Size));

@@ -14,7 +14,7 @@ pub(crate) enum Trace {
     Untracked(Untracked),
     /// Database and name.
     TemporaryTable(Vec<u8>, Vec<u8>),
-    /// The argument of `GET_LOCK`.
+    /// The argument of `GET_LOCK`, in the client's charset; from a stored program, in UTF-8.
     Lock(Vec<u8>),
     UserVariable(Vec<u8>),
     /// A system variable that was assigned, by its name in MySQL 8.
@@ -64,5 +64,13 @@ impl Footprint {
     /// The temporary tables and locks.
     pub(crate) fn resources(&self) -> impl Iterator<Item = &Trace> {
         self.0.range(Trace::TemporaryTable(Vec::new(), Vec::new())..Trace::UserVariable(Vec::new()))
+    }
+
+    /// Whether it has a temporary table or lock whose name means something else in another charset.
+    pub(crate) fn has_non_ascii_resource(&self) -> bool {
+        self.resources().any(|resource| {
+            matches!(resource, Trace::Lock(name) if !name.is_ascii())
+                || matches!(resource, Trace::TemporaryTable(database, name) if !database.is_ascii() || !name.is_ascii())
+        })
     }
 }

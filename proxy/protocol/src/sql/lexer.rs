@@ -49,6 +49,16 @@ pub(crate) fn tokens(text: &[u8], escapes: Escapes) -> Vec<Token> {
     tokens
 }
 
+/// The tokens that are the same in every charset: those before the first backslash or backtick that may be the second
+/// byte of a character, as in GBK. What seems to be code after it may be inside a string.
+pub(crate) fn certain_tokens(text: &[u8], escapes: Escapes) -> Vec<Token> {
+    let mut lexer = Lexer::new(escapes, 0);
+    lexer.feed(text, &mut |_| {});
+    let mut tokens = tokens(text, escapes);
+    tokens.retain(|token| lexer.ambiguous_at.is_none_or(|offset| token.span.end < offset));
+    tokens
+}
+
 #[derive(Clone, Copy, Default)]
 enum State {
     #[default]
@@ -71,8 +81,9 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct Lexer {
-    /// The tokens would be different in a charset such as GBK, where the second byte of a character may be ASCII.
-    pub(super) depends_on_charset: bool,
+    /// From this offset on, the tokens would be different in a charset such as GBK, where the second byte of a
+    /// character may be ASCII.
+    pub(super) ambiguous_at: Option<usize>,
     escapes: Escapes,
     max_token_bytes: usize,
     state: State,
@@ -90,7 +101,12 @@ impl Lexer {
     /// A token is emitted with the byte that follows it, so the text must end with a line break.
     pub(super) fn feed(&mut self, text: &[u8], emit: &mut impl FnMut(&Token)) {
         for &byte in text {
-            self.depends_on_charset |= !self.previous.is_ascii() && matches!(byte, b'\\' | b'`');
+            if matches!(byte, b'\\' | b'`')
+                && !self.previous.is_ascii()
+                && !matches!(self.state, State::Comment | State::LineComment)
+            {
+                self.ambiguous_at.get_or_insert(self.offset);
+            }
             self.state = self.next(byte, emit);
             self.previous = byte;
             self.offset += 1;

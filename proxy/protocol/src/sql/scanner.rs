@@ -21,6 +21,8 @@ pub(crate) struct Effects {
     pub(crate) is_set: bool,
     /// Changes how later statements are prepared.
     pub(crate) changes_context: bool,
+    /// Changes how the server reads names and string literals.
+    pub(crate) changes_charset: bool,
     pub(crate) database: Option<Vec<u8>>,
     /// Whether `SET TRANSACTION` is pending afterwards.
     pub(crate) next_transaction: Option<bool>,
@@ -69,7 +71,7 @@ impl Scanner {
     pub(crate) fn finish(mut self, text: &[u8]) -> Effects {
         self.feed(text);
         self.feed(b"\n;\n");
-        if self.lexer.depends_on_charset {
+        if self.lexer.ambiguous_at.is_some() {
             self.reader.add(Trace::DependsOnCharset);
         }
         self.reader.effects
@@ -351,10 +353,11 @@ impl Reader {
             "resource" | "authorization" if !self.is_program => self.add(Trace::Untracked(Untracked::Identity)),
             "rand_seed1" | "rand_seed2" => self.add(Trace::Untracked(Untracked::RandomSeed)),
             "names" | "character" | "char" | "charset" | "character_set_client" | "character_set_connection" => {
-                self.effects.changes_context = true
+                (self.effects.changes_context, self.effects.changes_charset) = (true, true)
             }
             _ if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => {
                 self.effects.changes_context |= name == "sql_mode" || name == "collation_connection";
+                self.effects.changes_charset |= name == "collation_connection";
                 self.add(Trace::Variable(name));
             }
             _ => {}

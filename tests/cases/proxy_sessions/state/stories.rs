@@ -99,6 +99,8 @@ fn encode(line: &str) -> Result<Vec<u8>> {
     let execute = |flags: u8, parameters: &[u8]| [&[0x17][..], &id, &[flags, 1, 0, 0, 0], parameters].concat();
     Ok(match verb {
         "\\use" => [b"\x02", argument.as_bytes()].concat(),
+        // Each character stands for the byte with its number.
+        "\\bytes" => [3].into_iter().chain(argument.chars().map(|letter| letter as u8)).collect(),
         "\\prepare" => [b"\x16", argument.as_bytes()].concat(),
         "\\execute" => execute(0, &[]),
         "\\bind" => execute(0, b"\0\x01\xfd\0\x02\0\x03job\x01\0"),
