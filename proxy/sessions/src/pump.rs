@@ -92,7 +92,7 @@ impl<'a> Pump<'a> {
         let was_idle = self.protocol.is_idle();
         let to_client = self.protocol.on_server(&mut buffer[..n_bytes])?;
         if self.protocol.has_read_connection_id() {
-            self.ticket.claim([self.connection_id]);
+            self.ticket.claim(self.connection_id);
         }
         self.client.write(cx, &to_client)?;
         if !was_idle && self.protocol.is_idle() {

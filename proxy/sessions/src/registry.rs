@@ -2,7 +2,7 @@
 //! Forwarding a command never takes that lock.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -51,8 +51,8 @@ pub(crate) struct Registry {
     /// By a key that ascends with each login.
     pub(crate) entries: BTreeMap<u64, Entry>,
     pub(crate) next_key: u64,
-    /// The keys, by the connection ids that the clients were told.
-    pub(crate) announced: BTreeMap<u32, u64>,
+    /// Each connection id that a client was told, with the key of its session. After a move, two may share an id.
+    pub(crate) announced: BTreeSet<(u32, u64)>,
     pub(crate) counters: Counters,
 }
 
@@ -145,6 +145,11 @@ impl Shared {
 }
 
 impl Registry {
+    /// The keys of the sessions whose clients know `id` as their own.
+    pub(crate) fn owners(&self, id: u32) -> impl Iterator<Item = u64> {
+        self.announced.range((id, 0)..=(id, u64::MAX)).map(|(_, key)| *key)
+    }
+
     pub(crate) fn order(&self) -> Order {
         match (self.hold, self.survey.or(self.preparation)) {
             (Some(hold), _) => Order::Hold(hold),

@@ -11,11 +11,12 @@ use std::{
 use dm_proxy_gate::Side;
 use dm_proxy_protocol::Programs;
 use tokio::time::Instant;
+use tracing::warn;
 
 use crate::{
     Report,
     error::{End, Result},
-    registry::{Entry, Order, Shared, Signal, Stage},
+    registry::{Entry, Order, Registry, Shared, Signal, Stage},
 };
 
 /// Removes the entry when it is dropped.
@@ -81,25 +82,40 @@ impl Ticket {
     /// Chooses the connection id for the greeting: see [`id_mask`]. If that is taken, any free one.
     pub(crate) fn announce(&self, server_id: u32, side: Side) -> u32 {
         self.publish(|entry| (entry.report.connection, entry.silent_since) = (server_id.into(), Some(Instant::now())));
-        self.claim([server_id ^ id_mask(side)].into_iter().chain((0..1 << 31).rev())).unwrap_or(server_id)
+        let mut registry = self.shared.lock();
+        let mut candidates = [server_id ^ id_mask(side)].into_iter().chain((0..1 << 31).rev());
+        let id = candidates.find(|id| registry.owners(*id).next().is_none()).unwrap_or(server_id);
+        self.add_id(&mut registry, id);
+        id
     }
 
-    /// Lets the first free id of `candidates` name this session in a `KILL`.
-    pub(crate) fn claim(&self, candidates: impl IntoIterator<Item = u32>) -> Option<u32> {
-        let mut registry = self.shared.lock();
-        let id = candidates.into_iter().find(|id| !registry.announced.contains_key(id))?;
-        registry.entries.get_mut(&self.key)?.announced_ids.push(id);
-        registry.announced.insert(id, self.key);
-        Some(id)
+    /// Records that the client has read `id` with `CONNECTION_ID()`, and may name this session by it in a `KILL`.
+    pub(crate) fn claim(&self, id: u32) {
+        self.add_id(&mut self.shared.lock(), id);
+    }
+
+    fn add_id(&self, registry: &mut Registry, id: u32) {
+        if let Some(entry) = registry.entries.get_mut(&self.key)
+            && registry.announced.insert((id, self.key))
+        {
+            entry.announced_ids.push(id);
+        }
     }
 
     /// Translates the id in a `KILL` that goes to `side`. An unknown id counts as one from another proxy's greeting.
+    /// An id that two clients know as their own becomes 0, which no connection has.
     pub(crate) fn kill_id(&self, id: u64, side: Side) -> u64 {
         let registry = self.shared.lock();
-        match u32::try_from(id).ok().and_then(|id| registry.entries.get(registry.announced.get(&id)?)) {
-            Some(victim) if victim.side == side => victim.report.connection,
-            Some(moving) => moving.report.standby_connection.unwrap_or(0),
-            None => id ^ u64::from(id_mask(side)),
+        let keys = u32::try_from(id).into_iter().flat_map(|id| registry.owners(id));
+        let owners: Vec<&Entry> = keys.filter_map(|key| registry.entries.get(&key)).collect();
+        match owners[..] {
+            [] => id ^ u64::from(id_mask(side)),
+            [victim] if victim.side == side => victim.report.connection,
+            [moving] => moving.report.standby_connection.unwrap_or(0),
+            [_, _, ..] => {
+                warn!(id, "KILL refused: one session had this id before its move, and another has it now");
+                0
+            }
         }
     }
 
@@ -155,7 +171,7 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         let mut registry = self.shared.lock();
         for id in registry.entries.remove(&self.key).into_iter().flat_map(|entry| entry.announced_ids) {
-            registry.announced.remove(&id);
+            registry.announced.remove(&(id, self.key));
         }
         self.shared.progress.notify_waiters();
     }

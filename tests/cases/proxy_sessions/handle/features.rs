@@ -103,7 +103,8 @@ async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
     let id = victim.id();
     proxy.move_to(Side::Target).await?;
     let mut killer = proxy.session("DO 1").await?;
-    while value::<u32>(&mut killer, "SELECT CONNECTION_ID()").await? < id {
+    // A greeting from the target has the server's id, with one bit inverted.
+    while killer.id() ^ (1 << 30) < id {
         killer = proxy.session("DO 1").await?;
     }
     assert_ne!(killer.id(), id);
@@ -114,6 +115,12 @@ async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
     };
     // Some servers answer an interrupted SLEEP() with an error.
     tokio::try_join!(kill, async { Ok(victim.query_drop("SELECT SLEEP(600)").await.ok()) })?;
+    // Once the killer has read that it has the same id, nobody can say which session is meant.
+    if value::<u64>(&mut killer, "SELECT CONNECTION_ID()").await? == u64::from(id) {
+        let refusal = proxy.session(&format!("KILL {id}")).await.unwrap_err();
+        assert!(refusal.to_string().contains("Unknown thread id"), "{refusal}");
+        killer.ping().await?;
+    }
     Ok(victim.ping().await?)
 }
 
