@@ -179,8 +179,10 @@ pub(crate) async fn probe(
 /// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in `character_set_connection`. So the probe
 /// repeats the client's literal. A binary one finds the lock of a stored program, whose text DM has read in UTF-8.
 async fn probe_lock(client: &mut Client<'_, impl Link>, name: &[u8], escapes: Escapes) -> Result<Option<Pin>, Error> {
-    let Some(own) = sql::client_string(name, escapes) else { return Ok(Some(Pin::Untracked(Untracked::Charset))) };
-    let mut literals = vec![own];
+    let mut literals = Vec::from_iter(sql::client_string(name, escapes));
+    if literals.is_empty() && str::from_utf8(name).is_err() {
+        return Ok(Some(Pin::Untracked(Untracked::Charset)));
+    }
     if !name.is_ascii() {
         literals.push(format!("X'{}'", hex::encode(name)).into_bytes());
     }
