@@ -70,16 +70,22 @@ impl Proof {
         let target_end = if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
         let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
         let (began, mut advanced_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
+        let mut undecided: Vec<lag::Undecided> = ends.iter().map(|_| lag::Undecided::default()).collect();
         loop {
+            // Under the write block, no prepared XA transaction may remain.
+            if goal == Goal::Drained {
+                undecided.fill_with(lag::Undecided::default);
+            }
             try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration))).await?;
             let (task, mut problems) = (cluster.status().await, Vec::new());
-            for ((source, validator), end) in migration.sources.iter().zip(&self.validators).zip(ends) {
+            let sources = migration.sources.iter().zip(&self.validators).zip(ends);
+            for (((source, validator), end), undecided) in sources.zip(&mut undecided) {
                 let unvalidated = || {
                     let missing = validator.missing_scans(false);
                     let missing = missing.or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
                     Some(not_validated(source, validator, missing))
                 };
-                let problem = lag::of(source, &end.1, &task, validator.replicated_past(end));
+                let problem = lag::of(source, &end.1, &task, validator.replicated_past(end), undecided);
                 let needs_results = !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }

@@ -3,7 +3,7 @@
 //! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 //! No location applies to a detached table.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::{GtidSet, Location, human};
 use dm_proto::{
@@ -19,15 +19,30 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The XA transactions that every look so far has found prepared. An application that uses XA may always have some
+/// prepared ones, so only those that last are a reason to wait while it writes.
+#[derive(Default)]
+pub(crate) struct Undecided(Option<BTreeSet<String>>);
+
+impl Undecided {
+    /// Takes another look, and describes the first transaction that remains.
+    fn first(&mut self, prepared: &[String]) -> Option<String> {
+        let lasting = self.0.get_or_insert_with(|| prepared.iter().cloned().collect());
+        lasting.retain(|xid| prepared.contains(xid));
+        lasting.first().map(|xid| format!("XA transaction {xid} is prepared, but not committed"))
+    }
+}
+
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
 ///
 /// `replicated`: replication's progress according to a validator that has passed `end`. It is newer than `task`, which
-/// workers report only twice a second.
+/// workers report only twice a second. With a new `undecided`, every prepared XA transaction counts as missing.
 pub(crate) fn of(
     source: &Source,
     end: &Location,
     task: &pb::QueryStatusListResponse,
     replicated: Option<&Replicated>,
+    undecided: &mut Undecided,
 ) -> Option<ProofProblem> {
     let side = source.side();
     let Some(subtask) = task.subtask_on(source.id().as_str()) else {
@@ -37,9 +52,9 @@ pub(crate) fn of(
         _ if subtask.phase() == State::Finished => return None,
         Some(Status::Sync(sync)) => unfinished_work(sync).or_else(|| match replicated {
             Some(Replicated { n_detached: n @ 1.., .. }) => Some(format!("tables are detached ({n})")),
-            Some(replicated) => first_prepared(&replicated.prepared),
+            Some(replicated) => undecided.first(&replicated.prepared),
             None => distance(sync, end, end.gtid.as_ref().filter(|_| source.config.enable_gtid))
-                .or_else(|| first_prepared(&sync.prepared_transactions)),
+                .or_else(|| undecided.first(&sync.prepared_transactions)),
         })?,
         Some(Status::Msg(text)) => text.clone(),
         Some(Status::Dump(_) | Status::Load(_)) => "the full copy is not complete".to_owned(),
@@ -52,12 +67,13 @@ pub(crate) fn of(
 /// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does
 /// not replicate all its tables: it is copying, paused or finished, or has detached tables.
 pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl TaskStatus) -> bool {
+    let mut undecided = Undecided::default();
     loop {
         let task = cluster.status().await;
         let Some(Status::Sync(sync)) = task.subtask_on(source.id().as_str()).and_then(|it| it.status.as_ref()) else {
             return false;
         };
-        let is_applied = of(source, end, &task, None).is_none();
+        let is_applied = of(source, end, &task, None, &mut undecided).is_none();
         if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
             return is_applied;
         }
@@ -80,10 +96,6 @@ fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
         return Some("a command about a table is not carried out yet".to_owned());
     }
     sync.blocking_dd_ls.first().map(|ddl| format!("a DDL is under way: {ddl}"))
-}
-
-fn first_prepared(xids: &[String]) -> Option<String> {
-    xids.first().map(|xid| format!("XA transaction {xid} is prepared, but not committed"))
 }
 
 /// `gtids`: the set at `end`, if the subtask replicates by GTID.
@@ -111,6 +123,13 @@ mod tests {
     use dm_model::{BinlogPosition, Flavor};
 
     use super::*;
+
+    #[test]
+    fn only_an_xa_transaction_that_lasts_is_awaited() {
+        let mut undecided = Undecided::default();
+        let looks = [["a", "b"], ["b", "c"], ["a", "c"]].map(|xids| undecided.first(&xids.map(str::to_owned)));
+        assert_eq!(looks.map(|found| found.is_some()), [true, true, false]);
+    }
 
     #[test]
     fn an_old_report_that_says_synced_is_not_believed() {
