@@ -61,5 +61,7 @@ pub(crate) fn client_session(report: Report) -> ClientSession {
         idle_transaction: obstacle.is_some_and(|it| it.is_idle_transaction),
         login_error: report.login_error.unwrap_or_default(),
         login_locked: report.is_locked,
+        statement_running: obstacle.is_some_and(|it| it.is_running),
+        loses_tls: report.loses_tls,
     }
 }

@@ -8,6 +8,7 @@ use crate::packet::{Fields, HEADER_BYTES, Header, MAX_PAYLOAD_BYTES, code, heade
 /// The server's status flags.
 pub(crate) mod status {
     pub(crate) const IN_TRANSACTION: u16 = 0x1;
+    pub(crate) const AUTOCOMMIT: u16 = 0x2;
     pub(crate) const MORE_RESULTS: u16 = 0x8;
     pub(crate) const CURSOR_EXISTS: u16 = 0x40;
     pub(crate) const LAST_ROW_SENT: u16 = 0x80;

@@ -3,6 +3,7 @@
 
 mod capture;
 mod command;
+mod intent;
 mod transaction;
 
 use std::borrow::Cow;
@@ -13,9 +14,10 @@ use crate::handshake::ExtendedFlags;
 use crate::packet::code;
 use crate::prepared::{Statement, Statements};
 use crate::request::{Head, Tail};
-use crate::sql::{self, Footprint, Trace};
+use crate::sql::{self, Footprint, Trace, XaStep};
 use crate::{Dialect, Pin, Snapshot, Standby, Violation};
 use command::Command;
+pub use intent::Intent;
 pub use transaction::IdleTransactions;
 use transaction::Transaction;
 
@@ -233,6 +235,11 @@ impl SessionTracker {
     /// Whether the last command has called `CONNECTION_ID()`.
     pub fn has_read_connection_id(&self) -> bool {
         self.command.effects.reads_connection_id
+    }
+
+    /// The XA transactions that the last command has prepared or ended, if it has succeeded.
+    pub fn xa_steps(&self) -> &[XaStep] {
+        &self.command.effects.xa_steps
     }
 
     /// The last command, if it was a statement or a reset and has succeeded.

@@ -8,6 +8,7 @@ mod scanner;
 pub(crate) use footprint::{Footprint, Trace};
 pub(crate) use lexer::{Escapes, Kind, Token, certain_tokens, tokens};
 pub use programs::Programs;
+pub use scanner::XaStep;
 pub(crate) use scanner::{Effects, MAX_NAME_BYTES, Scanner};
 
 pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use crate::handshake::ExtendedFlags;
 use crate::packet::{Fields, MAX_PAYLOAD_BYTES, header};
-use crate::{Dialect, IdleTransactions, Pin, SessionTracker, Standby, Step, Untracked};
+use crate::{Dialect, IdleTransactions, Intent, Pin, SessionTracker, Standby, Step, Untracked};
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 
@@ -84,6 +84,30 @@ fn another_account_or_resource_group_pins_the_session() {
         run(&mut session, command);
         assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::Untracked(Untracked::Identity)));
     }
+}
+
+#[test]
+fn the_intent_of_a_waiting_command_is_guessed() {
+    let intent = |status: u16, payload: &[u8]| {
+        let mut session = session();
+        session.on_login(status);
+        session.intent(&[frame(payload, 0), frame(b"\x03BEGIN", 0)].concat())
+    };
+    let (autocommit, insert) = (2, b"\x03INSERT INTO t VALUES (1)");
+    assert_eq!([intent(autocommit, insert), intent(0, b"\x0e")], [Intent::Statement; 2]);
+    assert_eq!(intent(0, insert), Intent::Transaction);
+    for payload in [&b"\x03start transaction"[..], b"\x03XA START 'a'", b"\x03DO GET_LOCK('job', 0)"] {
+        assert_eq!(intent(autocommit, payload), Intent::Transaction);
+    }
+    assert_eq!(intent(0, b"\x03XA COMMIT 'a'"), Intent::XaDecision);
+}
+
+#[test]
+fn xa_steps_have_their_xids() {
+    let mut session = session();
+    run(&mut session, b"\x03XA END 'a','b'; XA PREPARE 'a','b'; XA START 'c'; XA END 'c'; xa commit 'c' one phase");
+    let steps: Vec<_> = session.xa_steps().iter().map(|step| (step.is_prepare, &step.xid[..])).collect();
+    assert_eq!(steps, [(true, &b"a,b"[..]), (false, &b"c"[..])]);
 }
 
 #[test]

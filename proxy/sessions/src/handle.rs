@@ -1,6 +1,7 @@
 //! Orders for all sessions, one for each action of the gate. No timer ever releases a hold: only the next order does.
 
 use std::{
+    cmp::Reverse,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -10,16 +11,17 @@ use dm_proxy_protocol::{Pin, Programs};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    Counters, Report,
+    Counters, Obstacle, Report,
     registry::{Entry, Registry, Shared, Stage},
+    relief::{Relief, Situation},
 };
 
 /// A survey reports the sessions that have not answered by then as not checked.
 const SURVEY_LIMIT: Duration = Duration::from_secs(20);
 /// A hold does not wait for a login that is older: anybody can begin one and never finish it.
 const STALE_LOGIN: Duration = Duration::from_secs(3);
-/// How often a hold checks for silent clients, which cause no event.
-const SILENCE_POLL: Duration = Duration::from_millis(20);
+/// How often an incomplete hold checks for silent clients, which cause no event, and lets commands through.
+const SILENCE_POLL: Duration = Duration::from_millis(2);
 
 /// Controls the sessions of a [`Service`](crate::Service).
 #[derive(Clone)]
@@ -82,12 +84,14 @@ impl Handle {
     /// of the active server must precede it, or the state that stored programs have created stays behind.
     ///
     /// # Errors
-    /// The sessions that were not held after [`Policy::max_hold_ms`]. The others stay held until [`Self::forward`].
+    /// The sessions that were not held after [`Policy::max_hold_ms`], the longest obstacle first. The others stay held
+    /// until [`Self::forward`].
     pub fn hold(&self, hold: Hold) -> impl Future<Output = Result<Held, Vec<Report>>> + Send + use<> {
         let round = self.0.order(|registry| registry.hold = Some(hold));
         let max_silence = Duration::from_millis(hold.policy.max_hold_ms / 2).min(STALE_LOGIN);
-        let (shared, attempt) = (self.0.clone(), Attempt { round, started: Instant::now(), max_silence });
-        async move { attempt.complete(&shared, hold.policy).await }
+        let max_xa_age = Duration::from_millis(hold.policy.max_hold_ms) * 3 / 4;
+        let (shared, attempt) = (self.0.clone(), Attempt { round, started: Instant::now(), max_silence, max_xa_age });
+        async move { attempt.complete(&shared, hold).await }
     }
 
     /// Closes every session, and serves nobody until [`Self::forward`]. Returns when nothing can be forwarded any more.
@@ -112,32 +116,93 @@ struct Attempt {
     started: Instant,
     /// A client that ignores its greeting for longer is taken for a health check or a scanner, and is not awaited.
     max_silence: Duration,
+    /// An XA transaction that was prepared earlier may have been ended through another proxy, and is not awaited. If it
+    /// has not, the write block finds it.
+    max_xa_age: Duration,
 }
 
 impl Attempt {
-    async fn complete(self, shared: &Shared, policy: Policy) -> Result<Held, Vec<Report>> {
+    async fn complete(self, shared: &Shared, hold: Hold) -> Result<Held, Vec<Report>> {
+        let (policy, mut relief) = (hold.policy, Relief::new(hold, self.started));
         let limit = Duration::from_millis(policy.max_hold_ms);
         let mut closed = Vec::new();
         // A running statement is closed last: it may only be waiting for a lock of an idle session.
         for (wait, spared) in [(limit * 3 / 4, &[Stage::Pinned(Pin::Command), Stage::Login][..]), (limit, &[])] {
-            if timeout_at(self.started + wait, self.all_held(shared)).await.is_err() && policy.closes_pinned {
+            let all_held = timeout_at(self.started + wait, self.all_held(shared, &mut relief)).await;
+            if all_held.is_err() && policy.closes_pinned {
                 closed.extend(self.evict_pinned(&shared.lock(), spared));
             }
         }
         shared.until(have_evicted_ended).await;
-        let registry = shared.lock();
-        let obstacles: Vec<_> = self.awaited(&registry).map(|entry| entry.to_report(self.round)).collect();
-        if registry.round != self.round || !obstacles.is_empty() {
-            return Err(obstacles);
+        let mut registry = shared.lock();
+        registry.admitting_round.take_if(|round| *round == self.round);
+        if registry.round != self.round || !self.is_complete(&registry) {
+            return Err(self.obstacles(&registry));
         }
         registry.entries.values().filter(|entry| entry.stage == Stage::Login).for_each(Entry::evict);
         let connections = registry.entries.values().map(|entry| entry.report.connection);
         Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed })
     }
 
-    async fn all_held(self, shared: &Shared) {
-        let all_held = || shared.until(|registry| self.awaited(registry).next().is_none());
-        while timeout(SILENCE_POLL, all_held()).await.is_err() {}
+    /// Only this lets a held session or a login through, so none passes once the hold has its result.
+    async fn all_held(self, shared: &Shared, relief: &mut Relief) {
+        loop {
+            let _ = timeout(SILENCE_POLL, shared.until(|registry| self.is_complete(registry))).await;
+            let mut registry = shared.lock();
+            if self.is_complete(&registry) {
+                registry.admitting_round.take_if(|round| *round == self.round);
+                return;
+            }
+            if registry.round == self.round {
+                let decision = relief.decide(&self.situation(&registry), Instant::now());
+                for key in decision.passes {
+                    registry.entries.entry(key).and_modify(Entry::let_through);
+                }
+                registry.admitting_round = decision.admits_logins.then_some(self.round);
+                if decision.admits_logins {
+                    shared.orders.notify_waiters();
+                }
+            }
+        }
+    }
+
+    fn is_complete(self, registry: &Registry) -> bool {
+        self.awaited(registry).next().is_none() && self.awaited_xa(registry).next().is_none()
+    }
+
+    fn situation(self, registry: &Registry) -> Situation {
+        let mut situation = Situation { silent: self.awaited_xa(registry).collect(), ..Situation::default() };
+        for (key, entry) in &registry.entries {
+            match entry.stage_in(self.round) {
+                Stage::Ready => situation.waiters.extend(entry.waiter),
+                Stage::Pinned(Pin::Command) => situation.running.push(*key),
+                Stage::Pinned(_) => situation.silent.push((*key, entry.published_at)),
+                Stage::Login | Stage::Unchecked | Stage::Denied | Stage::Unavailable => {}
+            }
+        }
+        situation
+    }
+
+    fn obstacles(self, registry: &Registry) -> Vec<Report> {
+        let mut reports: Vec<Report> = self.awaited(registry).map(|entry| entry.to_report(self.round)).collect();
+        for (key, prepared_at) in self.awaited_xa(registry) {
+            let obstacle = Obstacle {
+                reason: "it has prepared an XA transaction that is not committed".to_owned(),
+                is_transient: true,
+                is_idle_transaction: false,
+                is_running: false,
+                duration: prepared_at.elapsed(),
+            };
+            let report = registry.entries.get(&key).map(|entry| entry.report.clone());
+            reports.extend(report.map(|report| Report { obstacle: Some(obstacle), ..report }));
+        }
+        reports.sort_by_key(|report| Reverse(report.obstacle.as_ref().map_or(Duration::MAX, |it| it.duration)));
+        reports
+    }
+
+    /// For each prepared XA transaction, the key of its session and the time of its `XA PREPARE`.
+    fn awaited_xa(self, registry: &Registry) -> impl Iterator<Item = (u64, Instant)> {
+        registry.prepared_xa.values().copied().filter(move |(_, prepared_at)| prepared_at.elapsed() < self.max_xa_age)
     }
 
     /// The sessions that are not held. It begins with those that were woken last, so it finds one quickly.

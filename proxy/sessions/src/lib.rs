@@ -40,6 +40,9 @@
 //! next command simply waits. A session stops only when it is ready to move, so one that has a lock keeps running and
 //! can release it.
 //!
+//! **Let through what a transaction waits for.** An application may need a second connection to finish a transaction
+//! on the first. While a pinned session stays silent, the hold therefore lets waiting commands run (see `relief`).
+//!
 //! **Give up early, or not at all.** The hold is complete when every session has stopped. If that takes longer than
 //! `--max-hold`, the proxy releases all sessions, and the leader tries again later. Nothing has changed in the source
 //! by then, so a long transaction costs the others a short pause. But once the proxy has reported a complete hold, the
@@ -79,6 +82,7 @@ pub mod login;
 mod options;
 mod pump;
 mod registry;
+mod relief;
 mod report;
 mod service;
 mod session;

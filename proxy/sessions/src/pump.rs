@@ -13,7 +13,9 @@ use std::{
 };
 
 use dm_proxy_gate::{Policy, Side};
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link as _, Pin, Programs, SessionTracker, Snapshot, Step};
+use dm_proxy_protocol::{
+    Dialect, Error, IdleTransactions, Intent, Link as _, Pin, Programs, SessionTracker, Snapshot, Step,
+};
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -94,8 +96,13 @@ impl<'a> Pump<'a> {
         if self.protocol.has_read_connection_id() {
             self.ticket.claim(self.connection_id);
         }
+        let is_answered = !was_idle && self.protocol.is_idle();
+        // Before the client knows, so that no other session can end the transaction first.
+        if is_answered {
+            self.protocol.xa_steps().iter().for_each(|step| self.ticket.on_xa(step));
+        }
         self.client.write(cx, &to_client)?;
-        if !was_idle && self.protocol.is_idle() {
+        if is_answered {
             self.ticket.shared.n_commands.fetch_add(1, Ordering::Relaxed);
             if let Some(recorder) = &mut self.recorder {
                 recorder.record(&self.protocol);
@@ -136,8 +143,14 @@ impl<'a> Pump<'a> {
     }
 
     /// Waits for the client's next command without forwarding it. Cancel-safe.
-    pub(crate) async fn next_command(&mut self) -> Result<()> {
-        poll_fn(|cx| BUFFERS.with_borrow_mut(|(buffer, _)| self.poll_waiting(cx, buffer))).await
+    pub(crate) async fn next_command(&mut self) -> Result<Intent> {
+        poll_fn(|cx| BUFFERS.with_borrow_mut(|(buffer, _)| self.poll_waiting(cx, buffer))).await?;
+        Ok(self.protocol.intent(&self.waiting))
+    }
+
+    /// Whether the connection to the server has TLS.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.server.stream.is_tls()
     }
 
     /// Does the rare part of a step, which needs exchanges of its own.

@@ -17,7 +17,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{Counters, Obstacle, Options, Report};
+use crate::{Counters, Obstacle, Options, Report, relief::Waiter};
 
 /// Concurrent logins to the other server. Below the servers' default `back_log`, above which TCP retries after a second.
 const MAX_STANDBY_LOGINS: usize = 32;
@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     /// Lets one survey run at a time.
     pub(crate) surveys: Semaphore,
     pub(crate) n_commands: AtomicU64,
-    /// Notified when a round begins.
+    /// Notified when a round begins, and when a hold admits logins.
     pub(crate) orders: Notify,
     /// Notified when a round begins or an entry changes.
     pub(crate) progress: Notify,
@@ -43,6 +43,11 @@ pub(crate) struct Registry {
     /// `None` serves nobody.
     pub(crate) side: Option<Side>,
     pub(crate) hold: Option<Hold>,
+    /// The round whose hold is incomplete, and admits logins because a transaction may be waiting for one.
+    pub(crate) admitting_round: Option<u64>,
+    /// The prepared XA transactions by xid, each with the key of the session that has prepared it, and when. MySQL
+    /// detaches them from that session, and any other can end them.
+    pub(crate) prepared_xa: BTreeMap<Vec<u8>, (u64, Instant)>,
     pub(crate) survey: Option<Policy>,
     pub(crate) preparation: Option<Policy>,
     pub(crate) is_draining: bool,
@@ -74,6 +79,10 @@ pub(crate) struct Entry {
     pub(crate) stage: Stage,
     /// The start of the login, or of the obstacle.
     pub(crate) since: Instant,
+    /// When the session has last published its stage. In a hold, it does so when a command begins or ends.
+    pub(crate) published_at: Instant,
+    /// The command of a held session. The hold takes it to let it through.
+    pub(crate) waiter: Option<Waiter>,
     /// When the client was greeted, until it responds.
     pub(crate) silent_since: Option<Instant>,
     /// Its ids in [`Registry::announced`].
@@ -91,7 +100,7 @@ pub(crate) enum Stage {
     Denied,
     /// The other server has failed, which says nothing about the session.
     Unavailable,
-    /// It can move. In a hold, it forwards nothing for the rest of the round.
+    /// It can move. In a hold, it forwards nothing unless the hold lets it through.
     Ready,
 }
 
@@ -167,6 +176,12 @@ impl Entry {
         self.signal.waker.wake();
     }
 
+    /// Lets a held session forward its waiting command. It is no longer held.
+    pub(crate) fn let_through(&mut self) {
+        (self.stage, self.waiter) = (Stage::Unchecked, None);
+        self.signal.waker.wake();
+    }
+
     pub(crate) fn is_evicted(&self) -> bool {
         self.signal.is_evicted.load(Ordering::Acquire)
     }
@@ -185,7 +200,9 @@ impl Entry {
             Stage::Denied | Stage::Unavailable | Stage::Ready => return self.report.clone(),
         };
         let is_idle_transaction = *stage == Stage::Pinned(Pin::IdleTransaction);
-        let obstacle = Obstacle { reason, is_transient, is_idle_transaction, duration: self.since.elapsed() };
+        let is_running = *stage == Stage::Pinned(Pin::Command);
+        let obstacle =
+            Obstacle { reason, is_transient, is_idle_transaction, is_running, duration: self.since.elapsed() };
         Report { obstacle: Some(obstacle), ..self.report.clone() }
     }
 }

@@ -22,6 +22,8 @@ pub struct Report {
     /// The other server has accepted the password, but the account is locked, as by an earlier cutover's write block.
     /// The session can be held, and logs in when it moves. Its state has not been tried there.
     pub is_locked: bool,
+    /// Its connection to the active server has TLS, and the one to the other server has none.
+    pub loses_tls: bool,
 }
 
 /// Why a session cannot move now.
@@ -32,6 +34,8 @@ pub struct Obstacle {
     pub is_transient: bool,
     /// A transaction that has only read.
     pub is_idle_transaction: bool,
+    /// A statement is running.
+    pub is_running: bool,
     /// The session has been unable to move for at least this long.
     pub duration: Duration,
 }

@@ -12,7 +12,7 @@ use std::{
 use dm_proxy_gate::{Hold, Policy};
 use dm_proxy_protocol::{Pin, Snapshot, Step};
 use futures::FutureExt as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     error::{End, Result},
@@ -146,7 +146,7 @@ impl<'a> Session<'a> {
 
     /// Returns at the next order, with the session's state if it is held.
     async fn hold(&mut self, round: &Round, hold: Hold) -> Result<Option<Snapshot>> {
-        let (ticket, since) = (self.ticket, self.pump.active_at);
+        let (ticket, mut since) = (self.ticket, self.pump.active_at);
         while !ticket.has_order() {
             match self.pump.capture(&round.programs, hold.policy).await? {
                 Err(pin) => self.publish(round.number, Stage::Pinned(pin), since),
@@ -160,8 +160,10 @@ impl<'a> Session<'a> {
                     }
                     self.publish(round.number, self.stage(None), since);
                     if self.stage(None) == Stage::Ready {
-                        ticket.until_order(self.expire(hold)).await.transpose()?;
-                        return Ok(Some(snapshot));
+                        if ticket.until_order(self.await_pass(hold)).await.transpose()?.is_none() {
+                            return Ok(Some(snapshot));
+                        }
+                        since = Instant::now();
                     }
                 }
             }
@@ -180,12 +182,11 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Fails a command that has been held for too long. An idle session waits without a limit, and ignores its server:
-    /// it can move without it.
-    async fn expire(&mut self, hold: Hold) -> Result<Infallible> {
-        self.pump.next_command().await?;
-        sleep(Duration::from_millis(hold.max_wait_ms)).await;
-        Err(End::Expired)
+    /// Returns when the hold lets the client's next command through, and fails one that has been held for too long. An
+    /// idle session waits without a limit, and ignores its server: it can move without it.
+    async fn await_pass(&mut self, hold: Hold) -> Result<()> {
+        let intent = self.pump.next_command().await?;
+        timeout(Duration::from_millis(hold.max_wait_ms), self.ticket.await_pass(intent)).await.map_err(|_| End::Expired)
     }
 
     async fn switch(&mut self, snapshot: Snapshot, hold: Hold) -> Result<()> {
@@ -244,7 +245,9 @@ impl<'a> Session<'a> {
             String::from_utf8_lossy(pump.protocol.database().unwrap_or_default()).replace(char::is_control, "?");
         ticket.publish(|entry| {
             (entry.side, entry.round, entry.stage, entry.since) = (pump.side, round, stage, since);
+            (entry.published_at, entry.waiter) = (Instant::now(), None);
             let report = &mut entry.report;
+            report.loses_tls = pump.is_encrypted() && standby.is_plaintext();
             (report.user, report.database) = (user, database);
             (report.connection, report.standby_connection) = (pump.connection_id.into(), standby.id());
             (report.login_error, report.is_locked) = (login_error, standby.is_locked());

@@ -115,6 +115,11 @@ impl Standby {
         self.connection.as_ref().map(|connection| connection.id.into())
     }
 
+    /// Whether it has a connection without TLS.
+    pub(crate) fn is_plaintext(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| !connection.socket.stream.is_tls())
+    }
+
     pub(crate) fn is_locked(&self) -> bool {
         matches!(self.verdict, Some(Err(Failure::Locked(_))))
     }

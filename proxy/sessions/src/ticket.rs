@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_proxy_gate::Side;
-use dm_proxy_protocol::Programs;
+use dm_proxy_protocol::{Intent, Programs, XaStep};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -17,7 +17,11 @@ use crate::{
     Report,
     error::{End, Result},
     registry::{Entry, Order, Registry, Shared, Signal, Stage},
+    relief::Waiter,
 };
+
+/// Bounds the memory for XA transactions that are ended elsewhere than through this proxy.
+const MAX_PREPARED_XA: usize = 4_096;
 
 /// Removes the entry when it is dropped.
 pub(crate) struct Ticket {
@@ -48,7 +52,8 @@ impl Ticket {
 
     fn try_admit(shared: &Arc<Shared>, address: SocketAddr) -> Option<(Self, Side)> {
         let mut registry = shared.lock();
-        let side = registry.side.filter(|_| registry.hold.is_none())?;
+        let side =
+            registry.side.filter(|_| registry.hold.is_none() || registry.admitting_round == Some(registry.round))?;
         let (key, signal) = (registry.next_key, Arc::<Signal>::default());
         let report = Report {
             user: String::new(),
@@ -60,6 +65,7 @@ impl Ticket {
             obstacle: None,
             login_error: None,
             is_locked: false,
+            loses_tls: false,
         };
         let (stage, since) = (Stage::Login, Instant::now());
         registry.entries.insert(
@@ -70,6 +76,8 @@ impl Ticket {
                 round: 0,
                 stage,
                 since,
+                published_at: since,
+                waiter: None,
                 silent_since: None,
                 announced_ids: Vec::new(),
                 report,
@@ -117,6 +125,27 @@ impl Ticket {
                 0
             }
         }
+    }
+
+    /// Records a statement that the server has answered. If it has failed, a hold at worst waits needlessly.
+    pub(crate) fn on_xa(&self, step: &XaStep) {
+        let prepared = &mut self.shared.lock().prepared_xa;
+        if step.is_prepare {
+            if prepared.len() >= MAX_PREPARED_XA {
+                prepared.pop_first();
+            }
+            prepared.insert(step.xid.clone(), (self.key, Instant::now()));
+        } else {
+            prepared.remove(&step.xid);
+        }
+    }
+
+    /// Shows the hold a held session's command, and waits until it is let through. Only for use within
+    /// [`Self::supervise`], which provides the wakeup.
+    pub(crate) async fn await_pass(&self, intent: Intent) {
+        self.publish(|entry| entry.waiter = Some(Waiter { key: self.key, intent, since: Instant::now() }));
+        let is_passed = || self.shared.lock().entries.get(&self.key).is_some_and(|entry| entry.waiter.is_none());
+        poll_fn(|_| if is_passed() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     pub(crate) fn publish(&self, change: impl FnOnce(&mut Entry)) {

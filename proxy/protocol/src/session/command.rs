@@ -145,7 +145,7 @@ impl SessionTracker {
         Ok(())
     }
 
-    fn scanner(&self) -> Scanner {
+    pub(super) fn scanner(&self) -> Scanner {
         Scanner::new(self.database().unwrap_or_default(), self.transaction.escapes())
     }
 

@@ -30,6 +30,10 @@ impl Transaction {
         self.status & status::IN_TRANSACTION != 0
     }
 
+    pub(super) fn autocommits(&self) -> bool {
+        self.status & status::AUTOCOMMIT != 0
+    }
+
     pub(super) fn escapes(&self) -> Escapes {
         if self.status & status::NO_BACKSLASH_ESCAPES == 0 { Escapes::On } else { Escapes::Off }
     }

@@ -10,6 +10,18 @@ use crate::Untracked;
 /// Longer than 64 characters in any charset.
 pub(crate) const MAX_NAME_BYTES: usize = 257;
 
+/// More than an ordinary multi-statement has.
+const MAX_XA_STEPS: usize = 16;
+
+/// An `XA PREPARE`, `XA COMMIT` or `XA ROLLBACK`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct XaStep {
+    /// Otherwise the statement ends the transaction.
+    pub is_prepare: bool,
+    /// Equal for statements that spell the xid alike.
+    pub xid: Vec<u8>,
+}
+
 /// What a command does if it succeeds.
 #[derive(Clone, Default)]
 pub(crate) struct Effects {
@@ -27,6 +39,8 @@ pub(crate) struct Effects {
     /// Whether `SET TRANSACTION` is pending afterwards.
     pub(crate) next_transaction: Option<bool>,
     pub(crate) configures_transaction: bool,
+    pub(crate) begins_transaction: bool,
+    pub(crate) xa_steps: Vec<XaStep>,
     /// Whether tables are locked afterwards.
     pub(crate) table_lock: Option<bool>,
     pub(crate) locks_tables: bool,
@@ -139,6 +153,7 @@ struct Reader {
     set_depth: Option<usize>,
     /// The depth at which a comma is followed by a table.
     from_depth: Option<usize>,
+    is_in_xid: bool,
 }
 
 impl Reader {
@@ -159,6 +174,9 @@ impl Reader {
         if self.verb.is_none() && !matches!(word, b";" | b"(") {
             self.verb = Some(keyword);
             self.on_verb(word);
+        }
+        if self.verb.is_some_and(|verb| verb.as_bytes() == b"xa") {
+            self.on_xa(token, word);
         }
         self.on_word(word);
         self.previous = keyword;
@@ -192,7 +210,8 @@ impl Reader {
                 (self.expected, self.set_depth) = (Expected::Variable, Some(self.depth));
             }
             b"use" => self.expected = Expected::Name(Object::Database, None),
-            b"begin" | b"start" | b"commit" | b"rollback" => effects.next_transaction = Some(false),
+            b"begin" | b"start" => (effects.next_transaction, effects.begins_transaction) = (Some(false), true),
+            b"commit" | b"rollback" => effects.next_transaction = Some(false),
             b"kill" => effects.kills = true,
             b"prepare" | b"execute" | b"deallocate" => self.add(Trace::Untracked(Untracked::DynamicSql)),
             b"handler" => self.add(Trace::Untracked(Untracked::Handler)),
@@ -256,6 +275,23 @@ impl Reader {
                 self.from_depth = None
             }
             _ => {}
+        }
+    }
+
+    fn on_xa(&mut self, token: &Token, word: &[u8]) {
+        let steps = &mut self.effects.xa_steps;
+        match (self.previous.as_bytes(), word) {
+            (b"xa", b"start" | b"begin") => self.effects.begins_transaction = true,
+            (b"xa", b"prepare" | b"commit" | b"rollback") if steps.len() < MAX_XA_STEPS => {
+                steps.push(XaStep { is_prepare: word == b"prepare", xid: Vec::new() });
+                self.is_in_xid = true;
+            }
+            (_, b";" | b"one") => self.is_in_xid = false,
+            _ => {
+                if let Some(step) = steps.last_mut().filter(|step| self.is_in_xid && step.xid.len() < MAX_NAME_BYTES) {
+                    step.xid.extend_from_slice(&token.text);
+                }
+            }
         }
     }
 

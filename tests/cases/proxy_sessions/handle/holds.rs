@@ -11,6 +11,7 @@ use super::fixture::{BRIEF, LIMIT, PATIENT, Servers, connections, port, value};
 
 pub(super) async fn check_all(servers: &Servers) -> Result<()> {
     transaction_finishes_first_and_newcomers_wait(servers).await?;
+    transaction_may_wait_for_another_session(servers).await?;
     pinned_sessions_are_named_and_closed_only_on_request(servers).await?;
     idle_transaction_moves_on_request(servers).await?;
     held_command_expires_unexecuted(servers).await?;
@@ -47,6 +48,28 @@ async fn transaction_finishes_first_and_newcomers_wait(servers: &Servers) -> Res
     let late = "INSERT INTO notes VALUES ('late')";
     tokio::try_join!(async { Ok(idle.query_drop(late).await?) }, proxy.session(late), cutover)?;
     assert_eq!([notes(servers, "early").await?, notes(servers, "late").await?], [[2, 0], [0, 2]]);
+    Ok(())
+}
+
+async fn transaction_may_wait_for_another_session(servers: &Servers) -> Result<()> {
+    for inner_sql in ["INSERT INTO notes VALUES ('inner')", "BEGIN; INSERT INTO notes VALUES ('inner'); COMMIT"] {
+        // The hold's patience is a share of its limit, so the limit is short, and a loaded machine repeats it.
+        let completes = async || {
+            let proxy = servers.proxy().await?;
+            let mut outer = proxy.session("BEGIN; INSERT INTO notes VALUES ('outer')").await?;
+            let hold = proxy.hold(Policy { max_hold_ms: 1_000, ..PATIENT });
+            let application = async {
+                let inner = proxy.session(inner_sql).await?;
+                outer.query_drop("COMMIT").await?;
+                anyhow::Ok(inner)
+            };
+            let (_, mut inner) = tokio::try_join!(hold, application)?;
+            proxy.handle.forward(Side::Target);
+            anyhow::Ok(Some([port(&mut outer).await?, port(&mut inner).await?]))
+        };
+        assert_eq!(wait::until("a hold", LIMIT, completes).await?, [servers.target.port(); 2]);
+    }
+    assert_eq!([notes(servers, "outer").await?[1], notes(servers, "inner").await?[1]], [0, 0]);
     Ok(())
 }
 
