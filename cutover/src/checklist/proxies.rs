@@ -13,17 +13,18 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::Account,
 };
-use dm_model::{human::short_list, shell_word};
+use dm_model::{TableName, human::short_list, shell_word};
 use dm_proto::proxy::{Census, ClientSession};
 
 use self::{
     problem::{Obstacle, ProxyProblem},
     remainder::Remainder,
 };
-use crate::{Inventory, Migration, Result};
+use crate::{Inventory, Migration, Result, checklist::ObjectUpdate};
 
 /// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks` are the accounts that DM
-/// has locked in the target and will unlock. `None`: the task has no proxy.
+/// has locked in the target and will unlock. The cutover applies `update` before it tries the sessions again.
+/// `None`: the task has no proxy.
 ///
 /// # Errors
 /// The source does not answer.
@@ -31,6 +32,7 @@ pub async fn review_proxies(
     migration: &Migration,
     inventory: &Inventory,
     own_locks: &[Account],
+    update: &ObjectUpdate,
     proxies: &[(String, std::result::Result<Census, String>)],
 ) -> Result<Option<Item>> {
     let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(None) };
@@ -50,16 +52,20 @@ pub async fn review_proxies(
     sessions.sort_by_key(|it| Reverse(it.pinned_ms));
     let remainder = Remainder::read(source).await?;
     let (mut groups, mut n_movable, mut n_untried) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
+    let mut n_early = 0;
     for session in &sessions {
+        let awaits_object = update.created().any(|name| is_refused_for(session, name));
         let awaits_unlock = session.login_locked && own_locks.iter().any(|it| it.user == session.user);
         let obstacles = [
             remainder.used_by(session).map(Obstacle::StaysBehind),
             login(session).filter(|_| !awaits_unlock),
-            pin(session, &migration.options),
+            pin(session, &migration.options).filter(|_| !awaits_object),
+            session.loses_tls.then_some(Obstacle::Plaintext),
         ];
         if obstacles.iter().all(Option::is_none) {
             n_movable += 1;
             n_untried += usize::from(awaits_unlock);
+            n_early += usize::from(awaits_object);
         }
         obstacles.into_iter().flatten().for_each(|it| groups.entry(it).or_default().push(*session));
     }
@@ -82,6 +88,11 @@ pub async fn review_proxies(
     if n_untried > 0 {
         summary +=
             &format!(" For {n_untried}, only the password was tried: DM unlocks the account after the commit point.");
+    }
+    if n_early > 0 {
+        summary += &format!(
+            " For {n_early}, the prepared statements are tried once the cutover has created their views and routines."
+        );
     }
     Ok(Some(Item::new(Topic::Proxies, summary, findings)))
 }
@@ -106,6 +117,16 @@ fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item 
 fn login(session: &ClientSession) -> Option<Obstacle> {
     let reason = if session.login_locked { "the account is locked" } else { &session.login_error };
     (!reason.is_empty()).then(|| Obstacle::Login(reason.to_owned()))
+}
+
+/// Whether the target has refused a prepared statement because it lacks `object`. In every language, the messages of
+/// errors 1146 and 1305 have the qualified name as a word of its own.
+fn is_refused_for(session: &ClientSession, object: &TableName) -> bool {
+    let message = [": error 1146: ", ": error 1305: "].into_iter().find_map(|code| session.pin.split_once(code));
+    message.is_some_and(|(_, message)| {
+        let name = format!(" {}.{} ", object.schema, object.table).to_lowercase();
+        format!(" {message} ").replace('\'', " ").to_lowercase().contains(&name)
+    })
 }
 
 /// The proxy has already waited for ordinary commands and transactions to end.

@@ -148,7 +148,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let others: Vec<_> = others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
     let readers = Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
     let mut items = [vec![data.item, statements, writers, readers, way_back.item], review.items].concat();
-    items.extend(Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &proxies)).await?);
+    items.extend(
+        Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &review.update, &proxies)).await?,
+    );
     let mirror = status.leading.mirrors.last(&migration.task).filter(|_| migration.options.rollback.is_none());
     items.extend(mirror.map(|mirror| mirror.checklist_item(&migration.task, clock::wall())));
     items.sort_by_key(|item| item.topic);

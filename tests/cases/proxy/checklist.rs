@@ -1,8 +1,8 @@
 //! What the dry run says about proxies, and the write block for clients that bypass them.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{config_text, proxy::Proxy};
-use mysql_async::{Conn, prelude::Queryable};
+use dm_tests::{Server, ServerKind, ServerOptions, certificates::Authority, config_text, proxy::Proxy};
+use mysql_async::{Conn, SslOpts, prelude::Queryable};
 use serde_json::Value;
 
 use crate::fixture::{PASSWORD, Shop, connect, is_on};
@@ -12,7 +12,7 @@ fn findings(report: &Value) -> Vec<&Value> {
     let report = report.get("cutover").unwrap_or(report);
     let items = report["checklist"]["items"].as_array().into_iter().flatten().chain([report]);
     let all = items.filter_map(|it| it["findings"].as_array()).flatten();
-    all.filter(|it| matches!(it["code"].as_u64(), Some(61900..61930))).collect()
+    all.filter(|it| matches!(it["code"].as_u64(), Some(61900..61930 | 61950))).collect()
 }
 
 /// The report must have exactly these findings, each given by its code, its severity and a part of its text.
@@ -94,6 +94,25 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
     let report = shop.json("cutover shop --dry-run --close-sessions --move-idle-transactions --block external").await?;
     let closed = [(61927, "warning", &*names[1]), (61927, "warning", &names[3]), (61921, "blocks", "external")];
     finds(&report, &[always, closed].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_would_lose_tls_blocks() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let signed = Authority::create(folder.path(), "databases")?.sign("server", &["127.0.0.1"])?;
+    let (cert, key) = (signed.cert.display(), signed.key.display());
+    let with_tls = ServerOptions::default().with(format!("--ssl-cert={cert}")).with(format!("--ssl-key={key}"));
+    let (source, target) = tokio::try_join!(
+        Server::start(ServerKind::MariaDb, with_tls),
+        Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
+    )?;
+    let shop = Shop::on(source, target, 1).await?;
+    let proxy = shop.proxy("a").await?;
+    let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
+    let (_plain, encrypted) = (connect(&proxy).await?, Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(tls)).await?);
+    let report = shop.json("cutover shop --dry-run").await?;
+    ensure!(report.to_string().contains("1 of 2 sessions can move"), "{report}");
+    finds(&report, &[(61950, "blocks", &format!("(connection {}) would continue without TLS", encrypted.id()))])
 }
 
 #[tokio::test(flavor = "multi_thread")]

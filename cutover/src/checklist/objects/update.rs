@@ -65,6 +65,11 @@ impl ObjectUpdate {
         self.changes.iter().map(line).collect()
     }
 
+    /// The views and routines that the target gets.
+    pub(crate) fn created(&self) -> impl Iterator<Item = &TableName> {
+        self.changes.iter().filter(|change| change.verb == Verb::Create).map(|change| &change.name)
+    }
+
     /// Makes the changes on `session`, which is DM's in the target. After a failure, a new plan has what remains.
     ///
     /// # Errors

@@ -40,12 +40,16 @@ pub(super) enum Obstacle {
     Busy(String),
     #[error("would be closed: {0}")]
     Closed(String),
+    #[error("would continue without TLS, because the target offers none")]
+    Plaintext,
 }
 
 impl Obstacle {
     pub(super) fn severity(&self) -> Severity {
         match self {
-            Self::StaysBehind(_) | Self::Login(_) | Self::Pinned(_) | Self::IdleTransaction => Severity::Blocks,
+            Self::StaysBehind(_) | Self::Login(_) | Self::Pinned(_) | Self::IdleTransaction | Self::Plaintext => {
+                Severity::Blocks
+            }
             Self::Busy(_) | Self::Closed(_) => Severity::Warning,
         }
     }
@@ -70,9 +74,13 @@ impl Obstacle {
             ),
             Self::Busy(_) => (
                 61926,
-                "Wait until they have finished, or add `--close-sessions`. Otherwise the cutover repeats its hold until `--max-downtime` is over.",
+                "Wait until they have finished, or add `--close-sessions`. The cutover waits for a running statement, and stops after three failed holds.",
             ),
             Self::Closed(_) => (61927, "Make sure that these clients reconnect, or end them before the cutover."),
+            Self::Plaintext => (
+                61950,
+                "Enable TLS in the target. If the network between the proxy and the target is trusted, accept this finding.",
+            ),
         }
     }
 }
