@@ -147,12 +147,7 @@ impl Page {
         };
         let wait =
             (!status.waiting_for.is_empty()).then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
-        let holds = (status.holds > 1).then(|| {
-            format!(
-                "That was attempt {} of the proxies; each earlier one paused writes for up to --max-hold.",
-                status.holds
-            )
-        });
+        let holds = (status.holds > 1).then(|| format!("That includes all {} holds of the proxies.", status.holds));
         pause.into_iter().chain(holds).chain(wait).collect::<Vec<_>>().join("\n")
     }
 

@@ -72,6 +72,13 @@ pub struct Holds {
     pub began_at: Option<UnixMillis>,
     /// When it was given up.
     pub released_at: Option<UnixMillis>,
+    /// For how long the earlier ones have paused the application, in all.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub earlier_ms: u64,
+}
+
+fn is_zero(duration_ms: &u64) -> bool {
+    *duration_ms == 0
 }
 
 /// Which side the application may write to.

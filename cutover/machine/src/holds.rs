@@ -10,7 +10,14 @@ const OUTCOME_MS: u64 = 15_000;
 
 impl Holds {
     pub(crate) fn next(self, now: UnixMillis) -> Self {
-        Self { attempt: self.attempt.saturating_add(1), began_at: Some(now), released_at: None }
+        let earlier_ms = self.paused_ms(now);
+        Self { attempt: self.attempt.saturating_add(1), began_at: Some(now), released_at: None, earlier_ms }
+    }
+
+    /// The time in all attempts, if the last one lasts until its release or else until `end`.
+    fn paused_ms(self, end: UnixMillis) -> u64 {
+        let last_ms = self.began_at.map_or(0, |began_at| elapsed_ms(began_at, self.released_at.unwrap_or(end)));
+        self.earlier_ms.saturating_add(last_ms)
     }
 }
 
@@ -18,6 +25,16 @@ impl Cutover {
     /// Makes the steps that follow wait for the proxies.
     pub fn involve_proxies(&mut self) {
         self.holds.get_or_insert_default();
+    }
+
+    /// For how long the application has been kept from writing: in the outage, and in every hold before it.
+    pub fn paused_ms(&self, now: UnixMillis) -> u64 {
+        let end = self.outage_ended_at.unwrap_or(now);
+        // After the user's pause command, the application does not write between two holds either.
+        match self.holds.filter(|_| !self.has_entered(Step::PauseTraffic)) {
+            Some(holds) if holds.began_at.is_some() => holds.paused_ms(end),
+            Some(_) | None => self.outage_began_at().map_or(0, |began_at| elapsed_ms(began_at, end)),
+        }
     }
 
     /// The attempt that is running.
@@ -40,4 +57,8 @@ impl Cutover {
             Step::Check | Step::Repair | Step::Finish | Step::Reverse | Step::Watch | Step::Revert => None,
         }
     }
+}
+
+fn elapsed_ms(from: UnixMillis, to: UnixMillis) -> u64 {
+    u64::try_from(to.0.saturating_sub(from.0)).unwrap_or(0)
 }

@@ -15,7 +15,7 @@ pub enum Step {
     Prepare,
     /// Waits for the user's pause command. The outage begins here, or with the next step if there is no such command.
     PauseTraffic,
-    /// Lets every dm-proxy hold its sessions, in as many attempts as it takes.
+    /// Lets every dm-proxy hold its sessions, in up to three attempts.
     Hold,
     /// Imposes the write block on every source.
     Block,

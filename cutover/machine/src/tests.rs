@@ -242,3 +242,16 @@ fn a_partly_repaired_source_opens_only_with_consent_and_gets_its_triggers_and_th
     assert!(steps(&cutover).ends_with("finish watch restore unblock"), "{}", steps(&cutover));
     assert_eq!(cutover.outstanding, [TrafficCommand::Switch, TrafficCommand::Resume]);
 }
+
+#[test]
+fn the_pause_includes_every_hold_but_not_the_time_between_them() {
+    let mut cutover = begin(Options::default());
+    cutover.involve_proxies();
+    run_until(&mut cutover, Some(Step::Hold));
+    cutover.apply(Event::Release { attempt: 1 }, UnixMillis(1_000)).unwrap();
+    assert_eq!(cutover.paused_ms(UnixMillis(2_000)), 1_000);
+    cutover.apply(Event::HoldAgain { attempt: 1 }, UnixMillis(3_000)).unwrap();
+    assert_eq!(cutover.paused_ms(UnixMillis(3_200)), 1_200);
+    cutover.apply(Event::Undo(Cause::Cancelled), UnixMillis(3_500)).unwrap();
+    assert_eq!(cutover.paused_ms(UnixMillis(9_000)), 1_500);
+}

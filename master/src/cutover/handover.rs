@@ -118,7 +118,7 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: 
     let mut target = session::target(run).await?;
     Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
     migration.say("the proxies to connect to the target");
-    let proxies = Box::pin(proxies::prepare(run)).await?;
+    Box::pin(proxies::prepare(run)).await?;
     let catch_up = if let Some(comparison) = checked.comparison.take() {
         CatchUp::Comparison(Box::new(comparison))
     } else {
@@ -135,6 +135,8 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: 
     let primaries = Primaries::connect(run.context, &record.subtasks).await?;
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
     let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
+    // Again, because the steps above may have taken minutes, in which a long statement has begun.
+    let proxies = Box::pin(proxies::prepare(run)).await?;
     Ok(Prepared {
         checked,
         sources,

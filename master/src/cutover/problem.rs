@@ -42,6 +42,10 @@ pub(super) enum DriverProblem {
     ProxyUnprepared { name: String, reason: String },
     #[error("sessions that could not move were closed: {sessions}")]
     SessionsClosed { sessions: String },
+    #[error("{n_holds} holds have failed; the last one waited for {waited_for}")]
+    HoldsFailed { n_holds: u32, waited_for: String },
+    #[error("no hold was begun, because statements are still running after {waited}: {sessions}")]
+    LongStatements { waited: String, sessions: String },
 }
 
 impl Coded for DriverProblem {
@@ -83,6 +87,13 @@ impl Coded for DriverProblem {
                 (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")
             }
             Self::SessionsClosed { .. } => (61905, "Check that these clients have connected again."),
+            Self::HoldsFailed { .. } => (
+                61951,
+                "Repeat the command when these sessions have finished. Or allow a longer pause with `--max-hold`, or add `--close-sessions`.",
+            ),
+            Self::LongStatements { .. } => {
+                (61952, "Repeat the command when they have finished, or add `--close-sessions`.")
+            }
             Self::Refused { .. } => (
                 61605,
                 "If the application needs it, adapt its part of the objects or restore-source script, and run that.",

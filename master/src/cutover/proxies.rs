@@ -11,14 +11,14 @@ use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
 };
-use dm_model::human::{short_list, short_list_of_clauses};
+use dm_model::human::{self, short_list, short_list_of_clauses};
 use dm_proto::proxy::{Census, ClientSession, NativeLogin, Survey, answer, question};
 use dm_proxy_gate::{Order, Phase};
 use dm_proxy_protocol::Programs;
 use dm_state::record::Proxy;
 use futures::future::join_all;
 use prost::bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::{problem::DriverProblem, run::Run};
@@ -28,6 +28,10 @@ use crate::leader_state::{LeaderState, proxies::attached};
 const REPORT_DELAY: Duration = Duration::from_millis(250);
 /// How long the application runs between two holds, to work off what has queued up.
 const RECOVERY: Duration = Duration::from_secs(1);
+/// Each hold pauses all clients, and what has outlasted three will probably outlast more.
+const MAX_HOLDS: u32 = 3;
+/// The pause between two surveys while a statement is running. Each survey sends queries on the busy sessions.
+const STATEMENT_POLL: Duration = Duration::from_millis(500);
 
 type Surveyed = std::result::Result<Census, String>;
 
@@ -65,21 +69,47 @@ pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Res
     Ok(findings)
 }
 
-/// Waits until the proxies have their standby connections, and returns the processes that are ready for a hold.
+/// Waits until the proxies have their standby connections, and until no statement is running that would outlast a hold.
+/// No client waits meanwhile. Returns the processes that are ready for a hold.
 pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
+    let (options, began) = (&run.migration.options, Instant::now());
+    loop {
+        let waited = began.elapsed();
+        let (instances, sessions) = standbys(run).await?;
+        // Nobody knows when a statement ends. One that this wait has seen from its start, or that is older than a hold
+        // may last, is assumed to go on. Waiting for younger ones too might never end.
+        let min_age = waited.min(Duration::from_millis(options.proxies.max_hold_ms));
+        let is_long =
+            |session: &&ClientSession| session.statement_running && Duration::from_millis(session.pinned_ms) >= min_age;
+        let long = short_list_of_clauses(sessions.iter().filter(is_long).map(describe));
+        if long.is_empty() || options.proxies.closes_pinned {
+            return Ok(instances);
+        }
+        if waited >= Duration::from_millis(options.timeout_ms) {
+            return Err(DriverProblem::LongStatements { waited: human::duration(waited), sessions: long }.into());
+        }
+        run.migration.say(format!("the end of a statement that would outlast a hold: {long}"));
+        sleep(STATEMENT_POLL).await;
+    }
+}
+
+/// Lets the proxies bring their standby connections up to date. Returns their processes and sessions.
+async fn standbys(run: &Run<'_>) -> Result<(BTreeSet<String>, Vec<ClientSession>)> {
+    let mut sessions = Vec::new();
     let state = run.leading.cluster.local();
     let proxies = attached(&state, &run.migration.task);
     for (proxy, census) in proxies.iter().zip(ask(run.leading, &run.migration, proxies).await?) {
         // One that was drained or restarted meanwhile no longer counts.
         if attached(&run.leading.cluster.local(), &run.migration.task).contains(proxy) {
-            census.map_err(|reason| DriverProblem::ProxyUnprepared { name: proxy.name.clone(), reason })?;
+            let unprepared = |reason| DriverProblem::ProxyUnprepared { name: proxy.name.clone(), reason };
+            sessions.extend(census.map_err(unprepared)?.sessions);
         }
     }
-    Ok(proxies.iter().map(|it| it.instance_uuid.clone()).collect())
+    Ok((proxies.iter().map(|it| it.instance_uuid.clone()).collect(), sessions))
 }
 
-/// Repeats the hold until every proxy completes the same attempt; `--max-downtime` drops it. Returns the step's result, and
-/// the source's IDs of the held connections.
+/// Repeats the hold until every proxy completes the same attempt, at most [`MAX_HOLDS`] times. Returns the step's
+/// result, and the source's IDs of the held connections.
 pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Result<(Event, BTreeSet<u64>)> {
     let mut obstacle = None;
     loop {
@@ -105,6 +135,9 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
         };
         run.propose(Event::Release { attempt }).await?;
         info!(task = %run.migration.task, attempt, waited_for = reason, "hold released");
+        if attempt >= MAX_HOLDS {
+            return Err(DriverProblem::HoldsFailed { n_holds: attempt, waited_for: reason }.into());
+        }
         run.migration.say(&*obstacle.insert(reason));
         sleep(RECOVERY).await;
         prepared = prepare(run).await?;

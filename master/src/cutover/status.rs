@@ -67,7 +67,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
             waiting_for(context, cutover)
         },
         outage_began_at: began_at.map_or(0, |it| it.0),
-        downtime_ms: began_at.map_or(0, |it| elapsed_ms(it, cutover.outage_ended_at.unwrap_or(now))),
+        downtime_ms: cutover.paused_ms(now),
         in_outage: began_at.is_some() && cutover.outage_ended_at.is_none(),
         max_downtime_ms: cutover.options.max_downtime_ms,
         outstanding_commands: cutover.outstanding.iter().map(|it| it.as_str().to_owned()).collect(),
@@ -295,6 +295,10 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
         (Some(cause), stage) => {
             let reason = match cause {
                 Cause::NotReady => format!("The checklist blocks the {noun}."),
+                Cause::Failed(Step::Hold) => format!(
+                    "The proxies could not pause all sessions in {}, which took {pause} in all.",
+                    human::plural(status.holds as usize, "hold")
+                ),
                 Cause::Failed(step) => format!("The {noun} has failed in the step \"{}\".", step.title()),
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
                     "The proxies could not pause all sessions within {}; the last attempt waited for {waiting_for}.",

@@ -1,10 +1,13 @@
 //! Holds that fail and are repeated, and the cutovers that an operator takes back.
 
-use anyhow::{Result, ensure};
-use dm_tests::wait;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{ServerKind, wait};
 use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     application::Application,
@@ -28,7 +31,7 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
     slow.query_drop("BEGIN; INSERT INTO totals VALUES (-1, 1); DELETE FROM totals WHERE client = -1").await?;
     let commit = async {
         let names_it = |it: &Value| it["waitingFor"].to_string().contains("dm-proxy b: app from 127.0.0.1");
-        wait_status(&shop, |it| it["holds"].as_u64() > Some(1) && names_it(it)).await?;
+        wait_status(&shop, |it| it["holds"].as_u64() > Some(0) && names_it(it)).await?;
         application.writes_to(&shop.source).await?;
         Ok(slow.query_drop("COMMIT").await?)
     };
@@ -39,9 +42,58 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
     slow.query_drop("CREATE TEMPORARY TABLE cart (id INT)").await?;
     let report = shop.json("rollback shop --accept-items=proxies --max-hold 100ms --max-downtime 1s").await?;
     ensure!(report["cutover"]["cause"] == "timed-out", "{report}");
+    let report = shop.json("rollback shop --accept-items=proxies --max-hold 300ms --max-downtime 90s").await?;
+    let (failed, finding) = (&report["cutover"], &report["cutover"]["findings"][0]);
+    ensure!(failed["holds"] == 3 && finding["code"] == 61951, "{report}");
+    ensure!(finding["msg"].to_string().contains("the temporary table shop.cart"), "{report}");
     slow.query_drop("SELECT * FROM cart").await?;
     let report = shop.ok("rollback shop --close-sessions --max-downtime 90s").await?;
     ensure!(report["cutover"]["findings"][0]["code"] == 61905 && slow.ping().await.is_err(), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
+    let shop = Shop::start().await?;
+    let proxy = shop.proxy("a").await?;
+    let mut slow = connect(&proxy).await?;
+    let kill = format!("KILL QUERY {}", slow.id());
+    // Some servers answer an interrupted SLEEP() with an error.
+    let statement = async { anyhow::Ok(slow.query_drop("DO SLEEP(600)").await.ok()) };
+    let finish = async {
+        wait_status(&shop, |it| it["waitingFor"].to_string().contains("would outlast a hold: app from")).await?;
+        let status = shop.json("cutover status shop").await?;
+        ensure!(status["cutover"]["holds"].as_u64().unwrap_or(0) == 0, "{status}");
+        shop.source.execute_as_root(&[&kill]).await
+    };
+    tokio::try_join!(statement, shop.cutover("shop"), finish)?;
+    ensure!(is_on(&mut slow, &shop.target).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn detached_xa_transactions_and_a_statement_on_a_view_move() -> Result<()> {
+    let shop = Shop::between(ServerKind::MySql, ServerKind::MySql, 1).await?;
+    shop.source.execute(&["CREATE SQL SECURITY INVOKER VIEW shop.sums AS SELECT COUNT(*) n FROM shop.orders"]).await?;
+    let proxy = shop.proxy("a").await?;
+    let mut conn = connect(&proxy).await?;
+    let count = conn.prep("SELECT n FROM sums").await?;
+    let application = async {
+        let (mut pace, mut n_rows) = (interval(Duration::from_millis(50)), 0_u64);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !is_on(&mut conn, &shop.target).await? {
+            n_rows += 1;
+            let (xid, insert) = (format!("'x{n_rows}'"), "INSERT INTO orders (n) VALUES (1)");
+            conn.query_drop(format!("XA START {xid}; {insert}; XA END {xid}; XA PREPARE {xid}")).await?;
+            // So the hold nearly always begins between the two phases.
+            pace.tick().await;
+            conn.query_drop(format!("XA COMMIT {xid}")).await?;
+        }
+        Ok(n_rows)
+    };
+    let (_, n_rows) = tokio::try_join!(shop.cutover("shop --no-reverse"), application)?;
+    let n_counted: u64 = conn.exec_first(&count, ()).await?.context("no row")?;
+    ensure!(n_counted == n_rows, "{n_counted} of {n_rows}");
     Ok(())
 }
 
