@@ -2,7 +2,8 @@
 //! session move with an open transaction: only a capture decides that.
 
 use super::SessionTracker;
-use crate::packet::{Fields, code, take};
+use crate::packet::{self, Fields, code, take};
+use crate::prepared::attribute_bytes;
 use crate::sql::Effects;
 
 /// What a command would do to a session that can move.
@@ -22,8 +23,12 @@ impl SessionTracker {
         let mut fields = Fields(input);
         let (size_bytes, _sequence) = (fields.integer(3).unwrap_or(0), fields.integer(1));
         match take(&mut fields.0, size_bytes as usize).split_first() {
-            Some((&code::QUERY, text)) => self.intent_of(&self.scanner().finish(text)),
-            Some((&code::EXECUTE, body)) => {
+            Some((&code::QUERY, body)) => {
+                let n_skipped = if packet::has_attributes(self.capabilities) { attribute_bytes(body) } else { Some(0) };
+                let text = n_skipped.and_then(|n_bytes| body.get(n_bytes..)).unwrap_or_default();
+                self.intent_of(&self.scanner().finish(text))
+            }
+            Some((&(code::EXECUTE | code::BULK_EXECUTE), body)) => {
                 let statement = Fields(body).integer(4).and_then(|id| self.statements.by_id.get(&(id as u32)));
                 statement.map_or(Intent::Statement, |statement| self.intent_of(&statement.definition.effects))
             }
