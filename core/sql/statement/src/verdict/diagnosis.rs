@@ -11,7 +11,7 @@ use crate::verdict::{
     Cause, Effect, Outcome, TablePair, TiDb, Unchecked,
     answer::{Aspect, Difference},
     table_pair::ColumnPair,
-    tidb::{NOOP_FUNCTIONS, NOT_SUPPORTED},
+    tidb::NOT_SUPPORTED,
 };
 
 /// The first words of the statements that change only the session.
@@ -88,9 +88,7 @@ impl ErrorReply {
     pub fn of_mirrored(&self, text: &str, user: &str) -> Option<Cause> {
         let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {})", self.number), fix);
         let names: BTreeSet<String> = words(text).map(str::to_lowercase).collect();
-        // Such a message shows that the target is a TiDB in which this variable is off.
-        let tidb = self.message.contains(NOOP_FUNCTIONS).then(|| TiDb::new([]));
-        let target = Target { tidb, ..Target::default() };
+        let target = Target { tidb: TiDb::of_error(&self.message), ..Target::default() };
         let verb = words(text).next().unwrap_or_default().to_lowercase();
         Some(match self.obstacle() {
             // These come from a read-only server or session, which a cutover opens.

@@ -15,9 +15,8 @@ pub(super) const NOT_SUPPORTED: u16 = 1235;
 /// TiDB's ErrUnsupportedIsolationLevel.
 const UNSUPPORTED_LEVEL: u16 = 8048;
 
-pub(super) const NOOP_FUNCTIONS: &str = "tidb_enable_noop_functions";
+const NOOP_FUNCTIONS: &str = "tidb_enable_noop_functions";
 const SKIP_LEVEL_CHECK: &str = "tidb_skip_isolation_level_check";
-/// Since TiDB 8.3.
 const LOCK_PROMOTION: &str = "tidb_enable_shared_lock_promotion";
 const NEW_GROUP_BY_CHECK: &str = "tidb_enable_new_only_full_group_by_check";
 
@@ -73,6 +72,12 @@ impl TiDb {
         Self { variables: variables.into_iter().collect() }
     }
 
+    /// What an error's message reveals if the variables were not read: only TiDB recommends its noop functions, and it
+    /// refuses a shared lock only without promotion.
+    pub(super) fn of_error(message: &str) -> Option<Self> {
+        message.contains(NOOP_FUNCTIONS).then(|| Self::new([(LOCK_PROMOTION.to_owned(), "OFF".to_owned())]))
+    }
+
     /// The finding for a query or DML statement with a clause that this TiDB refuses or ignores. `text` has neither values
     /// nor comments.
     pub fn of_statement(&self, text: &str) -> Option<Outcome> {
@@ -85,8 +90,8 @@ impl TiDb {
         } else if has(&["sql_calc_found_rows"]) {
             Some(self.outcome(&CALC_FOUND_ROWS, |cause| cause))
         } else if is_shared && !self.is_on(LOCK_PROMOTION) {
-            let effect = "TiDB then takes exclusive locks instead, so transactions that read the same row wait for each \
-                other";
+            let effect = "TiDB 8.3 and later then take exclusive locks instead, so transactions that read the same row wait \
+                for each other";
             Some(self.outcome(&SHARED_LOCK, |cause| self.switching_on(LOCK_PROMOTION, effect, cause)))
         } else {
             sorts_groups(&words).then(|| self.outcome(&SORTED_GROUPS, |cause| cause))
@@ -216,6 +221,8 @@ mod tests {
         assert_eq!(of("OFF", "OFF"), format!("refuses{command}"));
         assert_eq!([of("ON", "OFF"), of("WARN", "OFF")], [format!("ignores{command}"), format!("ignores{command}")]);
         assert_eq!([of("OFF", "ON"), of("ON", "ON")], ["", ""]);
+        let mirrored = TiDb::of_error("use tidb_enable_noop_functions to enable these functions").unwrap();
+        assert_eq!(verdict(mirrored.of_statement(SHARED)), format!("refuses{command}"));
         // Older versions lack the variable.
         assert_eq!(verdict(tidb(&[]).of_statement(SHARED)), "refuses");
     }
