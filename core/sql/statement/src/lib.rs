@@ -37,6 +37,7 @@ mod dependence;
 mod digest;
 mod functions;
 mod grammar;
+pub mod mirror;
 mod outline;
 mod reason;
 #[cfg(test)]

@@ -13,6 +13,13 @@ pub(crate) struct Pattern {
     pub(crate) classes: u8,
 }
 
+impl Sample {
+    /// The text with `?` for each value, and without comments.
+    pub fn pattern(&self) -> String {
+        Pattern::of(self).text
+    }
+}
+
 impl Pattern {
     pub(crate) fn of(sample: &Sample) -> Self {
         let sql = sample.sql.reveal();

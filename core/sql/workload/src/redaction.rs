@@ -36,6 +36,14 @@ const N_LEADING_WORDS: usize = 2;
 /// Stands for what an outline leaves out. Three dots would make the word before them look like a database.
 const ELLIPSIS: &str = "…";
 
+impl Sample {
+    /// Whether a workload would not keep the values of this query or DML statement, which ran in the default database
+    /// `database`.
+    pub fn has_secrets(&self, database: &str) -> bool {
+        redact(database, self.clone()) != *self
+    }
+}
+
 /// Returns what may be kept of a statement that ran in the default database `database`. Applying it again changes
 /// nothing.
 pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
