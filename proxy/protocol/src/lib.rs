@@ -31,7 +31,7 @@ mod tests;
 
 pub use dialect::Dialect;
 pub use error::{Error, Pin, Untracked, Violation};
-pub use link::Link;
+pub use link::{Link, trial};
 pub use session::{Executed, IdleTransactions, Intent, SessionTracker, Step};
 pub use snapshot::Snapshot;
 pub use sql::{Programs, XaStep};

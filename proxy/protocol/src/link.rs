@@ -1,5 +1,7 @@
 //! The proxy's own commands on a server connection. The caller provides the IO.
 
+pub mod trial;
+
 use std::io;
 
 use crate::packet::{self, Fields, code};

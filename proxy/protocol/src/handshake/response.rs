@@ -91,6 +91,21 @@ impl HandshakeResponse {
         }
     }
 
+    /// The same login without any capability that changes the command phase. Its connection cannot run several statements
+    /// in one command, or read a file.
+    #[must_use]
+    pub fn plain(&self) -> Self {
+        let kept = REQUIRED
+            | Flags::CLIENT_LONG_PASSWORD
+            | Flags::CLIENT_LONG_FLAG
+            | Flags::CLIENT_TRANSACTIONS
+            | Flags::CLIENT_SSL
+            | Flags::CLIENT_PLUGIN_AUTH
+            | Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA
+            | Flags::CLIENT_CONNECT_ATTRS;
+        Self { capabilities: self.capabilities & kept, extended: ExtendedFlags::empty(), ..self.clone() }
+    }
+
     /// A login that the server will deny, in place of a client that sent none.
     pub fn placeholder(greeting: &Greeting) -> Self {
         Self {
