@@ -15,8 +15,9 @@ use dm_config::{
 };
 use dm_proto::proxy::{Hello, Welcome};
 use dm_proxy_gate::Directive;
+use dm_proxy_mirror::{Mirror, Tap};
 use dm_proxy_sessions::{
-    Options, Service,
+    Options, Recorder, Service,
     login::{Authenticator, ClientTls},
 };
 use dm_runtime::{
@@ -138,13 +139,16 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
             return Err(error);
         }
     };
-    let recorder = (!flags.no_workload).then(|| recording.recorders());
-    if recorder.is_some() {
+    if !flags.no_workload {
         store.note_recording();
     }
+    let tap = Tap::default();
+    let recorder = Some(recorders(tap.clone(), (!flags.no_workload).then(|| recording.clone())));
     let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
     let (orders, inbox) = mpsc::channel(INBOX);
-    let respondent = Arc::new(Respondent { sessions, accounts, recording, servers: servers.clone(), is_exposed });
+    let mirror = Mirror::new(tap, sessions.clone());
+    let respondent =
+        Arc::new(Respondent { sessions, accounts, recording, mirror, servers: servers.clone(), is_exposed });
     let side = SideWriter::new(store.clone(), welcome);
     let gatekeeper = Gatekeeper::start(respondent, side, resumed, view.clone(), shutdown.drain.clone()).await;
     let follow = async {
@@ -183,6 +187,15 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     }
     info!("dm-proxy ends");
     Ok(())
+}
+
+/// Creates the recorders of each session. The mirror's comes first, because it measures the time since the command.
+fn recorders(tap: Tap, recording: Option<Recording>) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
+    Arc::new(move || -> Box<dyn Recorder> {
+        let mut all = vec![tap.recorder()];
+        all.extend(recording.as_ref().map(Recording::recorder));
+        Box::new(all)
+    })
 }
 
 /// Takes the ports of a running proxy, or else binds them.

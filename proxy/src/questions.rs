@@ -1,9 +1,11 @@
-//! Answers the leader's questions: which logins need a hash, which sessions could move, and which statements they send.
+//! Answers the leader's questions: which logins need a hash, which sessions could move, which statements they send, and
+//! what the mirror has measured.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
-use dm_proto::proxy::{Census, ClientSession, Survey, UsedTable, answer, question};
+use dm_proto::proxy::{Census, ClientSession, MirrorRequest, MirrorResult, Survey, UsedTable, answer, question};
+use dm_proxy_mirror::Mirror;
 use dm_proxy_sessions::{Handle, Report};
 
 use crate::{accounts::Accounts, recording::Recording, servers::Servers};
@@ -12,6 +14,7 @@ pub(crate) struct Respondent {
     pub(crate) sessions: Handle,
     pub(crate) accounts: Accounts,
     pub(crate) recording: Recording,
+    pub(crate) mirror: Mirror,
     pub(crate) servers: Servers,
     /// Clients on other hosts can connect. For the others, the proxy does not change the host that a server sees.
     pub(crate) is_exposed: bool,
@@ -24,10 +27,16 @@ impl Respondent {
                 question::Body::Logins(_) => answer::Body::Logins(self.accounts.unknown_logins()),
                 question::Body::Survey(survey) => answer::Body::Census(self.survey(survey).await?),
                 question::Body::Workload(_) => answer::Body::Workload(self.recording.export().await?.into()),
-                question::Body::Mirror(_) => answer::Body::Error("it has no mirror".to_owned()),
+                question::Body::Mirror(request) => answer::Body::Mirror(self.mirror(request).await?),
             })
         };
         answer.await.unwrap_or_else(|error| answer::Body::Error(format!("{error:#}")))
+    }
+
+    async fn mirror(&self, request: MirrorRequest) -> Result<MirrorResult> {
+        self.accounts.read_passwords().await?;
+        self.accounts.add_hashes(request.hashes);
+        Ok(self.mirror.obey(request.order.context("the leader has sent no order")?).await?)
     }
 
     async fn survey(&self, survey: Survey) -> Result<Census> {

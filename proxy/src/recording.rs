@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Result;
 use dm_proxy_protocol::SessionTracker;
-use dm_proxy_sessions::Recorder;
+use dm_proxy_sessions::{Recorder, login::Identity};
 use dm_workload::{Form, Recorded, Sample, Sampler, Settings, Shape, Sql, Workload};
 use flate2::{Compression, write::GzEncoder};
 use tokio::sync::{mpsc, oneshot};
@@ -52,10 +52,9 @@ impl Recording {
         Ok(Self { sampler: Arc::default(), queue })
     }
 
-    /// Creates the recorder of each session.
-    pub(crate) fn recorders(&self) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
-        let recording = self.clone();
-        Arc::new(move || Box::new(SessionRecorder { recording: recording.clone(), settings: Settings::default() }))
+    /// The recorder for a new session.
+    pub(crate) fn recorder(&self) -> Box<dyn Recorder> {
+        Box::new(SessionRecorder { recording: self.clone(), settings: Settings::default() })
     }
 
     /// Everything since the start of the process, as gzipped JSON.
@@ -67,7 +66,7 @@ impl Recording {
 }
 
 impl Recorder for SessionRecorder {
-    fn record(&mut self, session: &SessionTracker) {
+    fn record(&mut self, session: &SessionTracker, _: &Identity, _: tokio::time::Instant) {
         let Some(statement) = session.last_statement() else { return };
         if statement.is_reset {
             self.settings = Settings::default();

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     Counters, Obstacle, Report,
+    login::{self, Connection, Identity},
     registry::{Entry, Registry, Shared, Stage},
     relief::{Relief, Situation},
 };
@@ -101,6 +102,26 @@ impl Handle {
             registry.entries.values().for_each(Entry::evict);
         });
         self.0.until(have_evicted_ended).await;
+    }
+
+    /// The side that serves the clients, unless a cutover is preparing or holding their sessions. A survey does not count.
+    pub fn steady_side(&self) -> Option<Side> {
+        let registry = self.0.lock();
+        registry.side.filter(|_| registry.hold.is_none() && registry.preparation.is_none())
+    }
+
+    /// Whether the proxy has a password or a hash with which [`Self::connect`] can try to log in.
+    pub fn has_secret(&self, identity: &Identity) -> bool {
+        self.0.options.authenticator.secret(identity).is_some()
+    }
+
+    /// Logs in to `side` as `identity`, without a default database. The connection belongs to no session, and no order
+    /// affects it.
+    ///
+    /// # Errors
+    /// As [`login::Authenticator::connect`].
+    pub async fn connect(&self, identity: &Identity, side: Side) -> login::Result<Connection> {
+        self.0.options.authenticator.connect(identity, self.0.options.server(side)).await
     }
 
     pub fn counters(&self) -> Counters {

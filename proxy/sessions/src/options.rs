@@ -1,10 +1,12 @@
-//! What the program provides to the sessions: the servers, the authenticator, and the recorder of the workload.
+//! What the program provides to the sessions: the servers, the authenticator, and the recorders of statements.
 
 use std::sync::Arc;
 
 use dm_proxy_gate::Side;
+use dm_proxy_protocol::SessionTracker;
+use tokio::time::Instant;
 
-use crate::login::{Authenticator, Server};
+use crate::login::{Authenticator, Identity, Server};
 
 pub struct Options {
     pub source: Server,
@@ -16,8 +18,17 @@ pub struct Options {
 
 /// Observes the commands of one session.
 pub trait Recorder: Send {
-    /// Called after every response, before the next command is read. It must not block.
-    fn record(&mut self, session: &dm_proxy_protocol::SessionTracker);
+    /// Called after every response, before the next command is read. The command was forwarded at `sent_at`. It must
+    /// not block.
+    fn record(&mut self, session: &SessionTracker, identity: &Identity, sent_at: Instant);
+}
+
+impl Recorder for Vec<Box<dyn Recorder>> {
+    fn record(&mut self, session: &SessionTracker, identity: &Identity, sent_at: Instant) {
+        for recorder in self {
+            recorder.record(session, identity, sent_at);
+        }
+    }
 }
 
 impl Options {

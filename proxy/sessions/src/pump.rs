@@ -105,7 +105,7 @@ impl<'a> Pump<'a> {
         if is_answered {
             self.ticket.shared.n_commands.fetch_add(1, Ordering::Relaxed);
             if let Some(recorder) = &mut self.recorder {
-                recorder.record(&self.protocol);
+                recorder.record(&self.protocol, &self.identity, self.active_at);
             }
         }
         Poll::Ready(Ok(()))
@@ -129,8 +129,9 @@ impl<'a> Pump<'a> {
         output.clear();
         let step = self.protocol.on_client(&mut input, output, &|id| self.ticket.kill_id(id, self.side))?;
         self.waiting.extend(input);
-        self.server.write(cx, output).map_err(|_| End::CommandRejected)?;
+        // Before the write, during which a server on this host may already execute the command.
         self.active_at = Instant::now();
+        self.server.write(cx, output).map_err(|_| End::CommandRejected)?;
         Poll::Ready(Ok(step))
     }
 

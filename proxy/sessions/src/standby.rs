@@ -28,8 +28,6 @@ const PING_LIMIT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// For the restore of one session, which may prepare thousands of statements.
 const RESTORE_LIMIT: Duration = Duration::from_secs(30);
-/// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
-const ER_BUSY: [u16; 4] = [1040, 1053, 1203, 1226];
 
 #[derive(Default)]
 pub(crate) struct Standby {
@@ -195,11 +193,9 @@ async fn trial(
 
 impl From<crate::login::Error> for Failure {
     fn from(error: crate::login::Error) -> Self {
-        use crate::login::Error::{Connection, Protocol, Refused, Tls};
-        let is_busy = matches!(&error, Refused(refusal) if ER_BUSY.contains(&refusal.code));
         if error.is_locked() {
             Self::Locked(error.to_string())
-        } else if is_busy || matches!(error, Connection(..) | Tls(..) | Protocol(_)) {
+        } else if error.is_unavailable() {
             Self::Unavailable(error.to_string())
         } else {
             Self::Denied(error.to_string())

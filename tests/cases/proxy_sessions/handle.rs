@@ -8,6 +8,8 @@ mod fixture;
 mod holds;
 #[path = "handle/load.rs"]
 mod load;
+#[path = "handle/mirror.rs"]
+mod mirror;
 #[path = "handle/standbys.rs"]
 mod standbys;
 
@@ -57,4 +59,26 @@ async fn idle_and_slow_clients_cost_little() -> Result<()> {
     let servers = Servers::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
     load::slow_reader_slows_its_server(&servers).await?;
     load::idle_connections_move(&servers).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_cannot_hurt_mariadb() -> Result<()> {
+    mirror::check_all(&Servers::start(ServerKind::MariaDb, ServerKind::MariaDb).await?, &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_cannot_hurt_mysql() -> Result<()> {
+    let servers = Servers::start(ServerKind::MariaDb, ServerKind::MySql).await?;
+    mirror::check_all(&servers, &["SET SESSION max_statement_time = 60"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn a_mirror_cannot_hurt_tidb() -> Result<()> {
+    let servers = Servers::start(ServerKind::MySql, Version::TIDB).await?;
+    mirror::check_all(
+        &servers,
+        &["SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE", "START TRANSACTION READ ONLY"],
+    )
+    .await
 }

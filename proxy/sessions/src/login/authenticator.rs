@@ -124,15 +124,19 @@ impl Authenticator {
     /// # Errors
     /// The password is unknown, the server refuses it, or the server lacks what the session uses.
     pub async fn connect(&self, identity: &Identity, server: &Server) -> Result<Connection> {
+        let secret = self.secret(identity).ok_or_else(|| Error::cannot_answer(&identity.login.proof.plugin))?;
+        Box::pin(repeat(&identity.login, &secret, server)).await
+    }
+
+    /// The best that is known of the password of `identity`.
+    pub(crate) fn secret(&self, identity: &Identity) -> Option<Secret> {
         let Identity { login, secret } = identity;
-        let secret = match secret {
+        match secret {
             Some(Secret::Password(_)) => secret.clone(),
             Some(Secret::FirstHash(_)) | None => {
                 self.0.keys.keyring().find(&login.user, &login.proof).or_else(|| secret.clone())
             }
-        };
-        let secret = secret.ok_or_else(|| Error::cannot_answer(&login.proof.plugin))?;
-        Box::pin(repeat(login, &secret, server)).await
+        }
     }
 
     /// Relays a `COM_CHANGE_USER`, whose `payload` the caller has read and not forwarded. Returns the status flags.

@@ -7,6 +7,8 @@ use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Feature, Plugin
 const ER_HANDSHAKE_ERROR: u16 = 1043;
 /// `ER_ACCOUNT_HAS_BEEN_LOCKED` of MySQL and TiDB, and of MariaDB.
 const ER_LOCKED: [u16; 2] = [3118, 4151];
+/// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
+const ER_BUSY: [u16; 4] = [1040, 1053, 1203, 1226];
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -51,6 +53,12 @@ impl Error {
     /// Whether the server has verified the password, and then found the account locked.
     pub fn is_locked(&self) -> bool {
         matches!(self, Self::Refused(refusal) if ER_LOCKED.contains(&refusal.code))
+    }
+
+    /// Whether the server has failed or is full, which says nothing about the account.
+    pub fn is_unavailable(&self) -> bool {
+        let is_busy = matches!(self, Self::Refused(refusal) if ER_BUSY.contains(&refusal.code));
+        is_busy || matches!(self, Self::Connection(..) | Self::Tls(..) | Self::Protocol(_))
     }
 
     /// Whether the client left or stayed silent, as a load balancer's health check does.

@@ -24,4 +24,16 @@ impl Identity {
     pub fn capabilities(&self) -> CapabilityFlags {
         self.login.capabilities
     }
+
+    /// For a connection that only the proxy uses: see [`HandshakeResponse::plain`].
+    #[must_use]
+    pub fn plain(&self) -> Self {
+        Self { login: self.login.plain(), secret: self.secret.clone() }
+    }
+
+    /// Whether both get the same session from a server. It sees the proxy's host for both, so one name is one account.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let (own, other) = (&self.login, &other.login);
+        own.user == other.user && own.collation == other.collation && own.capabilities == other.capabilities
+    }
 }

@@ -7,15 +7,18 @@ use std::{
     time::Duration,
 };
 
+use dm_proxy_protocol::Link;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::TlsStream;
 
 /// Below the idle timeouts of common load balancers and NAT gateways.
 const KEEPALIVE: Duration = Duration::from_secs(60);
+/// What one read of a [`Link`] takes at least, so that a large result needs few.
+const RECEIVE_BYTES: usize = 32 << 10;
 
 /// A connection to a client or a server. Writes must be flushed.
 #[derive(Debug)]
@@ -33,6 +36,18 @@ impl Stream {
 pub(crate) fn configure(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
+}
+
+impl Link for Stream {
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes).await?;
+        self.flush().await
+    }
+
+    async fn receive(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        buffer.reserve(RECEIVE_BYTES);
+        self.read_buf(buffer).await
+    }
 }
 
 impl AsyncRead for Stream {

@@ -1,12 +1,13 @@
 //! Two servers with the same accounts and table, and a proxy in front of them.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
 use dm_proxy_gate::{Hold, Policy, Side};
+use dm_proxy_mirror::Tap;
 use dm_proxy_protocol::Programs;
 use dm_proxy_sessions::{
-    Handle, Held, Options, Report, Service,
+    Handle, Held, Options, Recorder, Report, Service,
     login::{self, Authenticator, ClientTls, ServerTls},
 };
 use dm_tests::{Server, Version, wait};
@@ -64,6 +65,12 @@ impl Servers {
     }
 
     pub(super) async fn proxy(&self) -> Result<Proxy> {
+        self.proxy_with(None).await
+    }
+
+    pub(super) async fn proxy_with(&self, tap: Option<Tap>) -> Result<Proxy> {
+        let recorder =
+            tap.map(|tap| Arc::new(move || tap.recorder()) as Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>);
         let tls = ServerTls::Required(self.certificates.client()?);
         let [source, target] = [&self.source, &self.target]
             .map(|server| login::Server { address: format!("127.0.0.1:{}", server.port()), tls: tls.clone() });
@@ -71,7 +78,7 @@ impl Servers {
         authenticator.set_passwords(["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into());
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (port, drain) = (listener.local_addr()?.port(), CancellationToken::new());
-        let (service, handle) = Service::new(listener, Options { source, target, authenticator, recorder: None });
+        let (service, handle) = Service::new(listener, Options { source, target, authenticator, recorder });
         handle.forward(Side::Source);
         Ok(Proxy { handle, port, service: AbortOnDropHandle::new(tokio::spawn(service.run(drain.clone()))), drain })
     }

@@ -1,0 +1,75 @@
+//! The thread that applies the rules to each statement. Parsing needs a large stack, and must not delay the runtime that
+//! serves the clients.
+
+use std::{
+    io,
+    sync::{Arc, mpsc},
+    thread,
+    time::Duration,
+};
+
+use dm_statement::mirror::{Decision, Method, Trial};
+use tokio::sync::{OwnedSemaphorePermit, mpsc::UnboundedSender};
+
+use crate::{
+    catalog::Rules,
+    limits::MAX_SOURCE_LATENCY,
+    state::Setup,
+    tap::{Call, Input},
+};
+
+/// A statement that has been analyzed.
+pub(crate) struct Job {
+    pub(crate) work: Work,
+    /// Free again when the job is done.
+    pub(crate) _slot: OwnedSemaphorePermit,
+}
+
+pub(crate) enum Work {
+    Send {
+        trial: Trial,
+        setup: Arc<Setup>,
+        source_latency: Duration,
+    },
+    Unrelated,
+    /// With the reason.
+    Untried(String),
+}
+
+/// Sends one job for each call, until [`Input::End`].
+pub(crate) fn start(
+    mut rules: Box<Rules>,
+    inputs: mpsc::Receiver<Input>,
+    jobs: UnboundedSender<Job>,
+) -> io::Result<()> {
+    let analyze = move || {
+        for input in inputs {
+            match input {
+                Input::Call(call) => drop(jobs.send(Job { work: work(&call, &mut rules), _slot: call.slot })),
+                Input::Rules(newer) => rules = newer,
+                Input::End => break,
+            }
+        }
+    };
+    thread::Builder::new().name("mirror".to_owned()).stack_size(dm_statement::STACK_BYTES).spawn(analyze).map(drop)
+}
+
+fn work(call: &Call, rules: &mut Rules) -> Work {
+    let Some(sql) = &call.sql else {
+        return Work::Untried("the statement is longer than 64 KiB, or a parameter was sent as long data".to_owned());
+    };
+    let (Ok(sql), Ok(database)) = (str::from_utf8(sql), str::from_utf8(&call.database)) else {
+        return Work::Untried("the statement is not UTF-8".to_owned());
+    };
+    let setup = call.state.setup(rules);
+    let adapted = call.is_set.then(|| call.state.adapt(sql));
+    match rules.decide(adapted.as_deref().unwrap_or(sql), database, &setup.settings) {
+        Decision::Send(trial) if *trial.method() == Method::Read && call.latency > MAX_SOURCE_LATENCY => {
+            let limit_ms = MAX_SOURCE_LATENCY.as_millis();
+            Work::Untried(format!("the query took more than {limit_ms} ms in the source, and could delay replication"))
+        }
+        Decision::Send(trial) => Work::Send { trial, setup, source_latency: call.latency },
+        Decision::Unrelated => Work::Unrelated,
+        Decision::Untried(reason) => Work::Untried(reason.to_string()),
+    }
+}

@@ -1,0 +1,271 @@
+//! The only place where the mirror sends a statement. It takes a [`Trial`], never a client's text.
+//!
+//! Behind that proof, the server enforces what it can: one statement in each command, no default database in which to
+//! find a stored function, autocommit, READ ONLY except in TiDB, and a time limit. A client's SET can change those
+//! variables, so they are set again after it. A command that outlives the limit is killed from a second connection.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use dm_proxy_gate::Side;
+use dm_proxy_protocol::{
+    Dialect,
+    handshake::ErrorPacket,
+    trial::{self, Command, Table},
+};
+use dm_proxy_sessions::{
+    Handle,
+    login::{self, Identity, Stream},
+};
+use dm_statement::mirror::{Method, Trial};
+use futures::FutureExt as _;
+use tokio::time::{Instant, timeout};
+
+use crate::limits::{KILL_AFTER, TIME_LIMIT};
+
+/// `ER_SORT_ABORTED` of MySQL 5.7, `ER_LOCK_WAIT_TIMEOUT`, `ER_QUERY_INTERRUPTED`, and the time limits of MariaDB and MySQL.
+const ER_STOPPED: [u16; 5] = [1028, 1205, 1317, 1969, 3024];
+/// `ER_XAER_DUPID`: another connection of a mirror is trying XA START, so the server supports it.
+const ER_XID_IN_USE: u16 = 1440;
+/// For a KILL, and for the last packet of a connection.
+const FAREWELL_LIMIT: Duration = Duration::from_secs(1);
+
+/// One of the proxy's two servers.
+#[derive(Clone)]
+pub(crate) struct Server {
+    pub(crate) sessions: Handle,
+    pub(crate) side: Side,
+}
+
+pub(crate) struct Connection {
+    server: Server,
+    pub(crate) identity: Arc<Identity>,
+    stream: Stream,
+    id: u32,
+    dialect: Dialect,
+    /// The clients' SET statements since the login or the last reset, each with its error.
+    sets: Vec<(Trial, Option<ErrorPacket>)>,
+    /// That of the login, which a reset does not restore on every server.
+    collation: String,
+    /// `None` if it is unknown.
+    access: Option<Access>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    ReadOnly,
+    /// A READ ONLY session refuses even to prepare a write.
+    ReadWrite,
+}
+
+/// What has come of a trial.
+pub(crate) enum Outcome {
+    /// A read has taken so long.
+    Answered(Duration),
+    /// A read has reached the time limit.
+    TimedOut,
+    Accepted,
+    Refused(ErrorPacket),
+    /// With the reason.
+    Untried(String),
+}
+
+/// Why a connection cannot be used any more.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Broken {
+    #[error("the target has not answered in time")]
+    Killed,
+    #[error("the connection to the target was lost")]
+    Lost,
+    #[error("the target refuses a setting that the mirror needs: error {0}")]
+    Unsafe(u16),
+}
+
+impl Connection {
+    /// The caller must [`Self::open`] it.
+    pub(crate) async fn log_in(server: &Server, identity: &Arc<Identity>) -> login::Result<Self> {
+        let login::Connection { stream, id, version, .. } = server.sessions.connect(identity, server.side).await?;
+        Ok(Self {
+            server: server.clone(),
+            identity: Arc::clone(identity),
+            stream,
+            id,
+            dialect: Dialect::of(&version),
+            sets: Vec::new(),
+            collation: String::new(),
+            access: None,
+        })
+    }
+
+    pub(crate) async fn open(&mut self) -> Result<(), Broken> {
+        self.restrict().await?;
+        let table = self.require(Command::Fetch("SELECT @@collation_connection LIMIT 1")).await?;
+        self.collation = table.into_iter().nth(1).unwrap_or_default().concat();
+        self.collation.retain(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+        Ok(())
+    }
+
+    /// The number of `wanted` that it has executed, if it has executed no other SET between them.
+    pub(crate) fn n_common_sets(&self, wanted: &[Trial]) -> Option<usize> {
+        let is_consistent = self.sets.iter().zip(wanted).all(|((set, _), wanted)| set.sql() == wanted.sql());
+        is_consistent.then(|| self.sets.len().min(wanted.len()))
+    }
+
+    pub(crate) fn n_sets(&self) -> usize {
+        self.sets.len()
+    }
+
+    pub(crate) fn is_resettable(&self) -> bool {
+        self.sets.iter().all(|(set, _)| *set.method() != Method::Role)
+    }
+
+    pub(crate) async fn reset(&mut self) -> Result<(), Broken> {
+        self.require(Command::Reset).await?;
+        self.sets.clear();
+        let collation = format!("SET collation_connection = '{}'", self.collation);
+        self.require(Command::Execute(&collation)).await?;
+        self.restrict().await
+    }
+
+    /// Executes those of `wanted` that follow its own SET statements, and returns the ones that the server refuses. As in
+    /// the application's session, their variables keep their values.
+    pub(crate) async fn restore(&mut self, wanted: &[Trial]) -> Result<Vec<(Trial, ErrorPacket)>, Broken> {
+        let (missing, mut refused) = (wanted.get(self.sets.len()..).unwrap_or_default(), Vec::new());
+        for set in missing {
+            let error = self.send(Command::Execute(set.sql())).await?.err();
+            if let Some(error) = &error {
+                refused.push((set.clone(), error.clone()));
+            }
+            self.sets.push((set.clone(), error));
+        }
+        if !missing.is_empty() {
+            self.restrict().await?;
+        }
+        Ok(refused)
+    }
+
+    /// Tries a statement of a session whose SET statements it has [restored](Self::restore). The second value says
+    /// whether the connection stays usable.
+    pub(crate) async fn attempt(&mut self, trial: &Trial) -> (Outcome, Result<(), Broken>) {
+        let outcome = match trial.method() {
+            Method::Read => return self.read(trial.sql()).await,
+            Method::Prepare { is_inert_on_tidb: false } if self.dialect == Dialect::TiDb => {
+                Ok(Outcome::Untried("TiDB would evaluate its subquery or DEFAULT while preparing it".to_owned()))
+            }
+            Method::Prepare { .. } => self.prepare(trial.sql()).await,
+            Method::Set | Method::Role => Ok(match self.sets.iter().find(|(set, _)| set.sql() == trial.sql()) {
+                Some((_, error)) => outcome_of(error.clone()),
+                None => Outcome::Untried("the SET statement is too long".to_owned()),
+            }),
+            Method::Transaction { before, after } => self.transact(before, trial.sql(), after).await,
+        };
+        match outcome {
+            Ok(outcome) => (outcome, Ok(())),
+            Err(broken) => (Outcome::Untried(broken.to_string()), Err(broken)),
+        }
+    }
+
+    /// Empty if the server shows no plan, as for a view without the SHOW VIEW privilege.
+    pub(crate) async fn explain(&mut self, read: &Trial) -> Result<Table, Broken> {
+        if *read.method() != Method::Read {
+            return Ok(Table::new());
+        }
+        self.set_access(Access::ReadOnly).await?;
+        let sql = format!("EXPLAIN FORMAT=TRADITIONAL {}", read.sql());
+        Ok(self.send(Command::Fetch(&sql)).await?.unwrap_or_default())
+    }
+
+    /// Without this, the server logs an aborted connection.
+    pub(crate) async fn close(mut self) {
+        let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut self.stream, Command::Quit)).await;
+    }
+
+    async fn read(&mut self, sql: &str) -> (Outcome, Result<(), Broken>) {
+        if let Err(broken) = self.set_access(Access::ReadOnly).await {
+            return (Outcome::Untried(broken.to_string()), Err(broken));
+        }
+        let sent_at = Instant::now();
+        match self.send(Command::Execute(sql)).await {
+            Ok(Ok(_)) => (Outcome::Answered(sent_at.elapsed()), Ok(())),
+            Ok(Err(error)) if ER_STOPPED.contains(&error.code) => (Outcome::TimedOut, Ok(())),
+            Ok(Err(error)) => (Outcome::Refused(error), Ok(())),
+            Err(Broken::Killed) => (Outcome::TimedOut, Err(Broken::Killed)),
+            Err(broken @ (Broken::Lost | Broken::Unsafe(_))) => (Outcome::Untried(broken.to_string()), Err(broken)),
+        }
+    }
+
+    async fn prepare(&mut self, sql: &str) -> Result<Outcome, Broken> {
+        self.set_access(Access::ReadWrite).await?;
+        Ok(outcome_of(self.send(Command::Prepare(sql)).await?.err()))
+    }
+
+    async fn transact(&mut self, before: &[String], sql: &str, after: &[String]) -> Result<Outcome, Broken> {
+        for sql in before {
+            let _decided_below = self.send(Command::Execute(sql)).await?;
+        }
+        let error = self.send(Command::Execute(sql)).await?.err();
+        for sql in after {
+            let _decided_above = self.send(Command::Execute(sql)).await?;
+        }
+        self.require(Command::Execute("ROLLBACK AND NO CHAIN NO RELEASE")).await?;
+        Ok(outcome_of(error.filter(|error| error.code != ER_XID_IN_USE)))
+    }
+
+    /// In autocommit, InnoDB takes no row locks for a SELECT even under SERIALIZABLE, so the isolation level may stay.
+    async fn restrict(&mut self) -> Result<(), Broken> {
+        let time_limit = match self.dialect {
+            Dialect::MariaDb => format!("max_statement_time = {}", TIME_LIMIT.as_secs_f64()),
+            Dialect::MySql5 | Dialect::MySql | Dialect::TiDb => {
+                format!("max_execution_time = {}", TIME_LIMIT.as_millis())
+            }
+        };
+        // `net_write_timeout` frees the locks of a statement whose rows a stopped proxy does not read.
+        let sql = format!(
+            "SET SESSION autocommit = 1, character_set_client = utf8mb4, character_set_results = utf8mb4, \
+             lock_wait_timeout = 1, net_write_timeout = 1, wait_timeout = 3600, {time_limit}"
+        );
+        self.access = None;
+        self.require(Command::Execute(&sql)).await.map(drop)
+    }
+
+    async fn set_access(&mut self, access: Access) -> Result<(), Broken> {
+        if self.access != Some(access) && self.dialect != Dialect::TiDb {
+            let sql = match access {
+                Access::ReadOnly => "SET SESSION TRANSACTION READ ONLY",
+                Access::ReadWrite => "SET SESSION TRANSACTION READ WRITE",
+            };
+            self.require(Command::Execute(sql)).await?;
+            self.access = Some(access);
+        }
+        Ok(())
+    }
+
+    async fn require(&mut self, command: Command<'_>) -> Result<Table, Broken> {
+        self.send(command).await?.map_err(|error| Broken::Unsafe(error.code))
+    }
+
+    async fn send(&mut self, command: Command<'_>) -> Result<Result<Table, ErrorPacket>, Broken> {
+        let mut exchange = pin!(trial::send(&mut self.stream, command));
+        if let Ok(reply) = timeout(KILL_AFTER, exchange.as_mut()).await {
+            return reply.map_err(|_| Broken::Lost);
+        }
+        // An account may kill its own connections without any privilege.
+        let Ok(mut killer) = self.server.sessions.connect(&self.identity, self.server.side).await else {
+            return Err(Broken::Killed);
+        };
+        let kill = format!("KILL {}{}", if self.dialect == Dialect::TiDb { "TIDB " } else { "" }, self.id);
+        // If the connection has ended meanwhile, the server may have restarted and given its ID to somebody else.
+        if exchange.now_or_never().is_none() {
+            let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Execute(&kill))).await;
+        }
+        let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Quit)).await;
+        Err(Broken::Killed)
+    }
+}
+
+fn outcome_of(error: Option<ErrorPacket>) -> Outcome {
+    match error {
+        None => Outcome::Accepted,
+        Some(error) if ER_STOPPED.contains(&error.code) => Outcome::Untried(Broken::Killed.to_string()),
+        Some(error) => Outcome::Refused(error),
+    }
+}
