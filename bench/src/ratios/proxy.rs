@@ -2,6 +2,7 @@
 
 pub mod cost;
 pub mod cutovers;
+mod mirror;
 
 use anyhow::Result;
 use clap::ValueEnum;

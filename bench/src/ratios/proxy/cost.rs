@@ -13,7 +13,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 use tokio::{net::TcpStream, process::Command, time::sleep};
 
-use super::{Deployment, Pair};
+use super::{Deployment, Pair, mirror};
 use crate::ratios::{
     Options,
     measurements::{Goal, Series, Verdicts},
@@ -49,6 +49,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let growth_mb = slow_reader_mb(&deployment).await?;
     verdicts.add("dm-proxy: growth with a slow reader of 1 GB, MB", Goal::None, "", Series::from_iter([growth_mb]));
     throughput(&deployment, options, out, verdicts).await?;
+    let seconds = if options.quick { 1 } else { 3 };
+    let arguments = format!("{} --time={seconds} run", WORKLOADS[1].1);
+    let rate = async || anyhow::Ok(n_events(&sysbench(deployment.proxy.port, &arguments).await?)? / f64::from(seconds));
+    Box::pin(mirror::run(&deployment, rate, options, out, verdicts)).await?;
 
     let pid = deployment.proxy.process.pid();
     forget_peak(pid);
@@ -113,8 +117,7 @@ async fn throughput(
             for idx in (0..contenders.len()).map(|turn| (turn + round) % contenders.len()) {
                 let ((_, process, port, _), [rates, cpu_us, _]) = (contenders[idx], &mut results[idx]);
                 let (report, [cpu]) = cpu_seconds_during([process.pid()], Box::pin(sysbench(port, &arguments))).await?;
-                let events = report.lines().find_map(|line| line.trim().strip_prefix("total number of events:"));
-                n_queries[idx] = events.context("sysbench has reported no events")?.trim().parse()?;
+                n_queries[idx] = n_events(&report)?;
                 rates.push(n_queries[idx] / f64::from(seconds));
                 cpu_us.push(cpu * 1e6 / n_queries[idx]);
             }
@@ -137,6 +140,11 @@ async fn start_baseline(deployment: &Deployment) -> Result<Option<Proxy>> {
     let Some(bench) = baseline() else { return Ok(None) };
     let program = std::path::absolute(bench.with_file_name("dm-proxy"))?.display().to_string();
     Proxy::start_program(&program, &deployment.cluster, "app", "earlier", &[]).await.map(Some)
+}
+
+fn n_events(report: &str) -> Result<f64> {
+    let events = report.lines().find_map(|line| line.trim().strip_prefix("total number of events:"));
+    Ok(events.context("sysbench has reported no events")?.trim().parse()?)
 }
 
 /// Returns its report.
