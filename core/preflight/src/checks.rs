@@ -1,4 +1,5 @@
-//! The read-only checks before a cluster is involved. The first problem ends them, with its fix.
+//! The read-only checks before a cluster is involved. All wrong settings and missing privileges are reported
+//! together, so that the user asks an administrator only once. Any other problem ends the checks, with its fix.
 //!
 //! They are stricter than the task's precheck, which follows: a task file may copy into tables that have rows, or within
 //! one server, but without one that is usually a mistake.
@@ -15,7 +16,7 @@ use dm_model::{
     Flavor, TableName,
     error::{Coded, Report},
     human::short_list,
-    server::check,
+    server::check::{Fix, Requirement, Violation},
 };
 use dm_mysql::text::literal;
 use dm_store::fence::tables::{CHUNK, PROGRESS};
@@ -39,7 +40,8 @@ pub struct Passed {
 /// Checks the servers, given the selected tables of each source.
 ///
 /// # Errors
-/// The first problem, with a code of [`dm_migration::code`] or of [`dm_model::server::check`].
+/// All wrong settings and missing privileges, or else the first other problem. The code is one of
+/// [`dm_migration::code`] or of [`dm_model::server::check`].
 pub async fn check(
     migration: &Migration,
     servers: Servers,
@@ -48,12 +50,10 @@ pub async fn check(
 ) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
-    // A copy needs no binlog, but TiDB offers no lock for a read view either.
-    for server in sources.iter().filter(|server| !migration.copy_only || server.facts().is_tidb) {
-        check_binlog(server)?;
-    }
+    let settings: Vec<Report> = sources.iter().flat_map(|source| wrong_settings(migration, source)).collect();
     let wanted = migration.target_tables(selected)?;
-    let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await?;
+    let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await;
+    let grants = all_missing(settings, grants)?;
     let mut target = Target::read(target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
     if !has_checkpoint || intent == Intent::StartOver {
@@ -89,12 +89,43 @@ fn is_same_server(one: &Server, other: &Server) -> bool {
     one.identity() == other.identity() && one.server_start.abs_diff(other.server_start) <= 5
 }
 
-fn check_binlog(source: &Server) -> Result<()> {
+/// One report for each setting of the source that prevents the migration.
+fn wrong_settings(migration: &Migration, source: &Server) -> Vec<Report> {
     let facts = source.facts();
-    let Some(violation) = check::full_row_logging(facts).into_iter().next() else { return Ok(()) };
-    let check::Fix { advice, statement } = violation.fix(facts.provider);
-    let command = statement.map(|statement| format!(" Run this there:\n  {statement}")).unwrap_or_default();
-    Err(refusal(violation.code(), format!("on {}, {violation}", source.title)).with_workaround(advice + &command))
+    let requirements: &[Requirement] = match (facts.is_tidb, migration.copy_only) {
+        // A copy needs no binlog, but TiDB offers no lock for a read view either.
+        (true, _) => &[Requirement::Binlog],
+        (false, true) => &[],
+        // The format is reported even while the binlog is off, so that one restart of the server is enough.
+        (false, false) => &[Requirement::Binlog, Requirement::RowFormat, Requirement::FullRowImage],
+    };
+    let report = |violation: Violation| {
+        let Fix { advice, statement } = violation.fix(facts.provider);
+        let command = statement.map(|statement| format!(" Run this on {}:\n  {statement}", source.title));
+        refusal(violation.code(), format!("on {}, {violation}", source.title))
+            .with_workaround(advice + &command.unwrap_or_default())
+    };
+    requirements.iter().filter_map(|requirement| requirement.check(facts)).map(report).collect()
+}
+
+/// Joins the wrong settings and the result of the privilege check into one error, which has the code of the first.
+/// Returns the GRANT statements of later steps if nothing prevents the start.
+fn all_missing(settings: Vec<Report>, grants: Result<String>) -> Result<String> {
+    let Some(settings) = settings.into_iter().reduce(joined) else { return grants };
+    Err(match grants {
+        Err(privileges) => joined(settings, privileges),
+        Ok(grants) if grants.is_empty() => settings,
+        Ok(grants) => {
+            let fix = format!("{}\nLater steps also lack privileges.\n{grants}", settings.workaround);
+            settings.with_workaround(fix)
+        }
+    })
+}
+
+fn joined(first: Report, second: Report) -> Report {
+    let message = format!("{}; {}", first.message, second.message);
+    let workaround = format!("{}\n{}", first.workaround, second.workaround);
+    Report { message, workaround, ..first }
 }
 
 /// The target with its tables.

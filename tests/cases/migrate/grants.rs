@@ -1,4 +1,4 @@
-//! One round of the printed GRANT statements is enough for the copy, replication, the cutover and a rollback,
+//! The settings and GRANT statements that the first run prints are enough for the copy, replication, the cutover and a rollback,
 //! which covers exactly what the task covered.
 
 use anyhow::{Result, ensure};
@@ -40,11 +40,12 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
             "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",
             "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
             "SET GLOBAL binlog_format = MIXED",
+            "SET GLOBAL binlog_row_image = MINIMAL",
         ])
         .await?;
-    run_printed(&shop, &shop.refuses(line, "binlog_format is MIXED, and should be ROW")?).await?;
 
     let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
+    ensure!(output.contains("binlog_format is MIXED") && output.contains("binlog_row_image is MINIMAL"), "{output}");
     let is_too_wide = |line: &str| line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"));
     ensure!(!output.lines().any(is_too_wide), "{output}");
     run_printed(&shop, &output).await?;
@@ -81,7 +82,7 @@ async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
 }
 
 #[tokio::test]
-async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
+async fn the_first_output_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
     let line = "mysql://mover@SRC/shop* mysql://mover@DST --exclude history";
     let (shop, run) = migrate(Version::MARIADB_10_11, line).await?;
     cut_over(&shop, "cutover", 3).await?;
@@ -111,7 +112,7 @@ async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
 }
 
 #[tokio::test]
-async fn one_round_is_enough_for_mysql() -> Result<()> {
+async fn the_first_output_is_enough_for_mysql() -> Result<()> {
     let (shop, _run) =
         migrate(Version::MYSQL_8_4, "mysql://mover@SRC/shop mysql://mover@DST --exclude history").await?;
     cut_over(&shop, "cutover", 3).await?;
