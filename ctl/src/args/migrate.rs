@@ -8,21 +8,21 @@ use dm_config::task::throttle::{Replica, Throttle};
 use super::throttle::ThrottleFlags;
 
 const EXAMPLES: &str = "Examples:
-  dmctl migrate mysql://app@db1:3306/shop mysql://root@tidb:4000
+  dmctl migrate mysql://dm@db1:3306/shop mysql://root@tidb:4000
   # Copy two tables into a database with another name, and exit
-  dmctl migrate mysql://app@db1/shop mysql://root@db2/archive --tables orders,items --copy-only
+  dmctl migrate mysql://dm@db1/shop mysql://root@db2/archive --tables orders,items --copy-only
   # Merge the shards of two servers into one table
-  dmctl migrate mysql://app@db1 mysql://app@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
+  dmctl migrate mysql://dm@db1 mysql://dm@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
   # Copy at most 20 MiB per second, and wait for a replica of the target
-  dmctl migrate mysql://app@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB --replicas db3:3306
+  dmctl migrate mysql://dm@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB --replicas db3:3306
   # Copy and validate the rows of a replica, and read the binlog of its primary
-  dmctl migrate mysql://app@db1/shop mysql://root@tidb:4000 --read-replica db1-replica:3306,validate
+  dmctl migrate mysql://dm@db1/shop mysql://root@tidb:4000 --read-replica db1-replica:3306,validate
   # Connect to the source with TLS
-  dmctl migrate 'mysql://app@db1/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem' mysql://root@tidb:4000
+  dmctl migrate 'mysql://dm@db1/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem' mysql://root@tidb:4000
   # Read a rotating password from a file
-  dmctl migrate 'mysql://app@db1/shop?password-file=/run/secrets/db1' mysql://root@tidb:4000
+  dmctl migrate 'mysql://dm@db1/shop?password-file=/run/secrets/db1' mysql://root@tidb:4000
   # Move an interrupted migration to a cluster
-  dmctl migrate mysql://app@db1:3306/shop mysql://root@tidb:4000 --master-addr dm1:8261 --take-over";
+  dmctl migrate mysql://dm@db1:3306/shop mysql://root@tidb:4000 --master-addr dm1:8261 --take-over";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, override_usage = "dmctl migrate [OPTIONS] <SOURCE_URL>... <TARGET_URL>")]
