@@ -153,7 +153,7 @@ pub(crate) struct OptionFlags {
     /// Target tables that are not compared, such as 'shop.log_*', comma separated
     #[arg(long, value_delimiter = ',', value_name = "SCHEMA.TABLE")]
     skip: Vec<String>,
-    /// Compare all rows again first, instead of relying on the last round of validation
+    /// Compare all rows again first, instead of relying on the last validation pass
     #[arg(long)]
     recompare: bool,
     /// Require reverse replication [default: it starts where the migration can have one]

@@ -81,7 +81,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
         .flat_map(|it| notes(it).into_iter().map(move |note| format!("{}: {note}", it.source)));
     page([
         table(["SOURCE", "TABLE", "STAGE", "NOTE"], tables),
-        table(["SOURCE", "MODE", "STAGE", "BUDGET", "ROUND", "ROWS", "POSITION", "VERDICT"], sources),
+        table(["SOURCE", "MODE", "STAGE", "BUDGET", "PASS", "ROWS", "POSITION", "VERDICT"], sources),
         list("Summary", remarks),
     ])
 }

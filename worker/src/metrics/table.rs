@@ -233,7 +233,7 @@ pub(super) const READ: &[ReadSeries] = &[
             })
         },
     ),
-    view("validator_round_rows", "rows that the current round of validation has compared", TS, |view, _| {
+    view("validator_pass_rows", "rows that the current validation pass has compared", TS, |view, _| {
         of_validator(view, |status| one(status.n_round_rows as f64))
     }),
     view("validator_failing", "1 while validation is retrying after an error", TS, |view, _| {

@@ -89,7 +89,7 @@ pub(crate) async fn operate(
         if needs_round {
             // The first request covers a crash, but its round may have passed the rows before they were changed.
             store.request_round().await?;
-            msg = "The rows are compared again, so the verdict is incomplete until the next round ends.";
+            msg = "The rows are compared again, so the verdict is incomplete until the next pass ends.";
         }
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
     }

@@ -115,7 +115,7 @@ impl Session<'_> {
         } else if finished_round < round && self.is_listed && self.is_round_complete() {
             (self.status.finished_round, self.round_ended_at) = (round, Instant::now());
             if finished_round == 0 {
-                info!(n_differences = self.status.differences.n_open, "first validation round finished");
+                info!(n_differences = self.status.differences.n_open, "first validation pass finished");
             }
             self.skip_scanned_changes();
         }

@@ -42,7 +42,7 @@ pub(super) fn render(
             (ui::stat("Verdict", verdict, format!("validation mode: {mode}")))
             (ui::stat("Rows that differ", count(task.compared(|it| it.open_differences)), format!("{} ignored", count(task.compared(|it| it.ignored_differences)))))
             (ui::stat("Compared", compared_tables(task), "row by row"))
-            (ui::stat("Rows read", count(task.compared(|it| it.rows)), "in the latest round"))
+            (ui::stat("Rows read", count(task.compared(|it| it.rows)), "in the latest pass"))
         }
         @if n_tables > 0 {
             (ui::notice(Tone::Warn, html! { p { "Different as a whole, or not comparable: " a href=(Url::task(task.name, "tables")) { (plural(n_tables, "table")) } } }))
