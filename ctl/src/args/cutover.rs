@@ -147,7 +147,7 @@ pub(crate) struct OptionFlags {
     /// Accept these findings of the checklist, comma separated; DM remembers that until their values change
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
     accept: Vec<String>,
-    /// Let these accepted findings block again, comma separated
+    /// Revoke the acceptance of these findings, comma separated
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
     revoke: Vec<String>,
     /// Target tables that are not compared, such as 'shop.log_*', comma separated
@@ -156,28 +156,28 @@ pub(crate) struct OptionFlags {
     /// Compare all rows again first, instead of relying on the last validation pass
     #[arg(long)]
     recompare: bool,
-    /// Require reverse replication [default: it starts where the migration can have one]
+    /// Require reverse replication [default: it starts if the migration supports it]
     #[arg(long, conflicts_with = "no_reverse")]
     reverse: bool,
-    /// Start no reverse replication
+    /// Do not start reverse replication
     #[arg(long)]
     no_reverse: bool,
-    /// The limit of the outage, after which the cutover undoes itself [default: 30s]
+    /// How long writes may be paused before the cutover undoes itself [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     max_downtime: Option<Duration>,
-    /// With --block external, how long nobody must have written to the source [default: 5s]
+    /// With --block external, how long the source must have been without writes [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     quiet_time: Option<Duration>,
-    /// The limit of each wait before the outage [default: 10m]
+    /// Timeout of each wait before writes are paused [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     timeout: Option<Duration>,
     /// How long the master watches the former source for writes [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     watch: Option<Duration>,
-    /// How long the proxies wait for open transactions, before they release everybody and try again [default: 1s]
+    /// How long the proxies wait for open transactions, before they resume all sessions and try again [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration, help_heading = PROXY)]
     max_hold: Option<Duration>,
-    /// Close the sessions that cannot move, also in a rehearsal
+    /// Close the sessions that cannot be moved to the target, also in a rehearsal
     #[arg(long, help_heading = PROXY)]
     close_sessions: bool,
     /// Move open transactions that have neither written nor locked; they get a new snapshot
@@ -189,16 +189,16 @@ pub(crate) struct OptionFlags {
 #[command(next_help_heading = "Moving the traffic")]
 #[command(group(ArgGroup::new("commands").multiple(true).args(["pause_command", "switch_command", "resume_command"])))]
 pub(crate) struct TrafficFlags {
-    /// Shell command that holds the traffic before writes are blocked; its failure undoes the cutover
+    /// Shell command that pauses the traffic before writes are blocked; its failure undoes the cutover
     #[arg(long, value_name = "COMMAND", requires = "resume_command")]
     pause_command: Option<String>,
     /// Shell command that points the traffic to DM_TARGET_HOST and DM_TARGET_PORT after the commit point
     #[arg(long, value_name = "COMMAND")]
     switch_command: Option<String>,
-    /// Shell command that releases the traffic after the switch, and after an undo
+    /// Shell command that resumes the traffic after the switch, and after an undo
     #[arg(long, value_name = "COMMAND")]
     resume_command: Option<String>,
-    /// A command that runs longer is killed, and has failed [default: 10s]
+    /// Timeout of each traffic command; one that runs longer is killed, and counts as failed [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration, requires = "commands")]
     command_timeout: Option<Duration>,
 }

@@ -13,7 +13,7 @@ pub(crate) struct PrepareArgs {
     /// Shows the plan and writes the accounts script, but changes nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Applies the plan without any question
+    /// Applies the plan without asking for confirmation
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
     /// An administrator of the target, who changes the accounts; the password is asked for, or read from DM_ADMIN_PASSWORD

@@ -31,7 +31,7 @@ pub(crate) struct MirrorArgs {
     /// The share of the statements to try, from 1 to 100 [default: 100]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     pub(crate) percent: Option<u64>,
-    /// Start none: end the task's mirror if it still runs, and print its report
+    /// Stop the task's mirror if it is still running, and print its report
     #[arg(long, conflicts_with_all = ["duration", "percent"])]
     pub(crate) stop: bool,
 }

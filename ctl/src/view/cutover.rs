@@ -147,7 +147,8 @@ impl Page {
         };
         let wait =
             (!status.waiting_for.is_empty()).then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
-        let holds = (status.holds > 1).then(|| format!("That includes all {} holds of the proxies.", status.holds));
+        let holds = (status.holds > 1)
+            .then(|| format!("That includes all {} attempts of the proxies to pause the sessions.", status.holds));
         pause.into_iter().chain(holds).chain(wait).collect::<Vec<_>>().join("\n")
     }
 

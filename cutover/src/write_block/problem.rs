@@ -34,7 +34,7 @@ pub(crate) enum BlockProblem {
     Intruders { side: Side, sessions: String },
     #[error("sessions of {side} bypass dm-proxy, and the block will end them: {sessions}")]
     Bypassing { side: Side, sessions: String },
-    #[error("the block has ended sessions of {side} that no dm-proxy held: {sessions}")]
+    #[error("the write block has killed sessions of {side} that no dm-proxy had paused: {sessions}")]
     Bypassed { side: Side, sessions: String },
     #[error(
         "the dm-proxy at {addresses} forwards to {side}, but is not attached to this task, so its clients would stay there"

@@ -28,7 +28,7 @@ pub(super) enum DriverProblem {
     IsReverse { task: String, forward: String },
     #[error("the rollback would discard writes, and the request does not confirm that")]
     Unconfirmed,
-    #[error("a rollback has repaired only a part of the former source, which therefore has rows of different times")]
+    #[error("a rollback has repaired only a part of the former source, which is therefore inconsistent")]
     PartlyRepaired,
     #[error("the comparison of all rows took {took}, and writes may pause for only {limit}")]
     TooSlow { took: String, limit: String },
@@ -42,9 +42,9 @@ pub(super) enum DriverProblem {
     ProxyUnprepared { name: String, reason: String },
     #[error("sessions that could not move were closed: {sessions}")]
     SessionsClosed { sessions: String },
-    #[error("{n_holds} holds have failed; the last one waited for {waited_for}")]
+    #[error("{n_holds} attempts to pause all sessions have failed; the last one waited for {waited_for}")]
     HoldsFailed { n_holds: u32, waited_for: String },
-    #[error("no hold was begun, because statements are still running after {waited}: {sessions}")]
+    #[error("the proxies have not paused any session, because statements are still running after {waited}: {sessions}")]
     LongStatements { waited: String, sessions: String },
 }
 
@@ -61,7 +61,7 @@ impl Coded for DriverProblem {
             Self::DeadTarget { .. } => {
                 (61582, "Run `dmctl rollback TASK` without `--method`. It first says what would be lost.")
             }
-            Self::NotCutOver { .. } => (62421, "`dmctl cutover status TASK` shows where the application belongs."),
+            Self::NotCutOver { .. } => (62421, "`dmctl cutover status TASK` shows which server is the primary."),
             Self::NotReversed { .. } => (62422, "Run `dmctl rollback TASK` without `--method`."),
             Self::IsReverse { .. } => (62423, "Run the command that the message names."),
             Self::Unconfirmed => {
@@ -84,7 +84,7 @@ impl Coded for DriverProblem {
                 "Migrate from the primary; `--read-replica` keeps the copy on the replica. If the source was promoted, run RESET REPLICA ALL there.",
             ),
             Self::ProxyUnprepared { .. } => {
-                (61904, "Start it again. If it is gone for good, run `dmctl offline-member --proxy --name NAME`.")
+                (61904, "Start it again. If it will never run again, run `dmctl offline-member --proxy --name NAME`.")
             }
             Self::SessionsClosed { .. } => (61905, "Check that these clients have connected again."),
             Self::HoldsFailed { .. } => (

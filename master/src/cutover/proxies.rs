@@ -88,7 +88,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
         if waited >= Duration::from_millis(options.timeout_ms) {
             return Err(DriverProblem::LongStatements { waited: human::duration(waited), sessions: long }.into());
         }
-        run.migration.say(format!("the end of a statement that would outlast a hold: {long}"));
+        run.migration.say(format!("the end of a statement that runs for longer than --max-hold: {long}"));
         sleep(STATEMENT_POLL).await;
     }
 }

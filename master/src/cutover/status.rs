@@ -297,7 +297,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                 Cause::NotReady => format!("The checklist blocks the {noun}."),
                 Cause::Failed(Step::Hold) => format!(
                     "The proxies could not pause all sessions in {}, which took {pause} in all.",
-                    human::plural(status.holds as usize, "hold")
+                    human::plural(status.holds as usize, "attempt")
                 ),
                 Cause::Failed(step) => format!("The {noun} has failed in the step \"{}\".", step.title()),
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(

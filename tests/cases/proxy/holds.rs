@@ -61,7 +61,7 @@ async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
     // Some servers answer an interrupted SLEEP() with an error.
     let statement = async { anyhow::Ok(slow.query_drop("DO SLEEP(600)").await.ok()) };
     let finish = async {
-        wait_status(&shop, |it| it["waitingFor"].to_string().contains("would outlast a hold: app from")).await?;
+        wait_status(&shop, |it| it["waitingFor"].to_string().contains("longer than --max-hold: app from")).await?;
         let status = shop.json("cutover status shop").await?;
         ensure!(status["cutover"]["holds"].as_u64().unwrap_or(0) == 0, "{status}");
         shop.source.execute_as_root(&[&kill]).await

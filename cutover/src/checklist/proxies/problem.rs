@@ -36,7 +36,7 @@ pub(super) enum Obstacle {
     Pinned(String),
     #[error("cannot move: an idle transaction is open, which has neither written nor locked")]
     IdleTransaction,
-    #[error("may outlast a hold: {0}")]
+    #[error("may stay busy for longer than `--max-hold`: {0}")]
     Busy(String),
     #[error("would be closed: {0}")]
     Closed(String),
@@ -66,7 +66,7 @@ impl Obstacle {
             ),
             Self::Pinned(_) => (
                 61924,
-                "End these sessions, or add `--close-sessions`. If that state is brief, accept this finding, and the hold waits for its end.",
+                "End these sessions, or add `--close-sessions`. If they keep that state only briefly, accept this finding; the proxy then waits until they release it.",
             ),
             Self::IdleTransaction => (
                 61925,
@@ -74,7 +74,7 @@ impl Obstacle {
             ),
             Self::Busy(_) => (
                 61926,
-                "Wait until they have finished, or add `--close-sessions`. The cutover waits for a running statement, and stops after three failed holds.",
+                "Wait until they have finished, or add `--close-sessions`. The cutover waits for a running statement, and gives up after three attempts to pause all sessions.",
             ),
             Self::Closed(_) => (61927, "Make sure that these clients reconnect, or end them before the cutover."),
             Self::Plaintext => (
@@ -88,7 +88,7 @@ impl Obstacle {
 impl Coded for ProxyProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Silent { .. } => (61904, "Start it again. Remove it only if it is gone for good."),
+            Self::Silent { .. } => (61904, "Start it again. Remove it only if it will never run again."),
             Self::SeveralSources | Self::Merged { .. } | Self::Renamed { .. } => (
                 61920,
                 "Point the application at the source again, and stop the proxies with SIGINT. Then move the traffic with `--switch-command`.",

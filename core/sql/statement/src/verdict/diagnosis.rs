@@ -224,9 +224,10 @@ impl Diagnosis<'_> {
                 ..cause("The target computes an infinite relevance for MATCH … AGAINST", "Update its statistics.")
             },
             1054 | 1176 => cause("The target lacks a column or index", "Add it, or remove it from the statements."),
-            1064 => {
-                cause("The target does not know the syntax", "Rewrite the statements; quote names that it reserves.")
-            }
+            1064 => cause(
+                "The target does not know the syntax",
+                "Rewrite the statements; quote identifiers that are reserved words in the target.",
+            ),
             // Without a default database, an unknown function gets 1046.
             1046 | 1305 => cause("The target lacks a function", "Rewrite the statements without it."),
             _ => cause("The target refuses the statements", "Rewrite them; the example has the target's message."),

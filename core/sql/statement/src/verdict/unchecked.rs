@@ -90,9 +90,10 @@ impl Unchecked {
                 "Let the application reconnect after the log has started.",
             ),
             Self::Unproven(reason) => (&format!("{NOT_SENT}: {reason}"), BY_HAND),
-            Self::NoPlainRead => {
-                ("The target accepts these queries, but DM runs none with locks, variables or parameters", BY_HAND)
-            }
+            Self::NoPlainRead => (
+                "The target accepts these queries, but DM does not execute statements that take locks, or that use variables or parameters",
+                BY_HAND,
+            ),
             Self::EvaluatedByTiDb => {
                 ("TiDB would run the subqueries or defaults of these statements to prepare them", BY_HAND)
             }
