@@ -1,12 +1,16 @@
 //! The proxy's directory, with the side on which its next process may serve without a master (ADR 116).
 //!
 //! The file exists only while no cutover can pass this proxy. It contains addresses and CA certificates, and no secret.
+//! Whoever could write to the directory could redirect the application or take its port, so only the proxy's user may.
 
 use std::{
     env,
-    fs::{self, DirBuilder, File, TryLockError},
+    fs::{self, DirBuilder, File, Permissions, TryLockError},
     io::{self, Write},
-    os::{fd::AsRawFd, unix::fs::DirBuilderExt},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
+    },
     path::PathBuf,
     sync::{
         Arc,
@@ -18,6 +22,7 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proto::proxy::{StoredSide, Welcome};
 use dm_proxy_gate::{Directive, Status};
+use nix::unistd::Uid;
 use prost::Message;
 use tokio::time::sleep;
 use tracing::{error, warn};
@@ -27,10 +32,12 @@ use crate::flags::Flags;
 const SIDE_FILE: &str = "side";
 /// Empty. It exists once a process has recorded statements.
 const RECORDED_FILE: &str = "recorded";
+const PRIVATE_MODE: u32 = 0o700;
 const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Shared by the processes that follow each other with one task, host and `--listen`.
 pub(crate) struct Store {
+    /// Only for messages.
     path: PathBuf,
     directory: File,
     /// Locked until the process has no session left.
@@ -69,12 +76,16 @@ impl Store {
         // A home directory may be shared by several hosts.
         let path = parent.join(format!("{}@{host}@{}", flags.task, flags.listen).replace('/', "_"));
         let shown = path.display().to_string();
-        Self::at(path).with_context(|| format!("cannot use the directory {shown}; pass another --data-dir"))
+        Self::at(path).with_context(|| {
+            format!("cannot use the directory {shown} (run dm-proxy as its owner, or pass another --data-dir)")
+        })
     }
 
     fn at(path: PathBuf) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-        let (directory, lock) = (File::open(&path)?, File::create(path.join("lock"))?);
+        DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(&path)?;
+        let directory = File::open(&path)?;
+        make_private(&directory, Uid::effective())?;
+        let lock = File::create(entry(&directory, "lock"))?;
         let is_locked = match lock.try_lock() {
             Ok(()) => true,
             Err(TryLockError::WouldBlock) => false,
@@ -92,19 +103,19 @@ impl Store {
         self.is_locked.store(true, Ordering::Relaxed);
     }
 
-    /// Where a running process waits for its successor. The real path may exceed the 107 bytes of a socket's address.
-    pub(crate) fn socket_path(&self) -> String {
-        format!("/proc/self/fd/{}/handover", self.directory.as_raw_fd())
+    /// Where a running process waits for its successor.
+    pub(crate) fn socket_path(&self) -> PathBuf {
+        entry(&self.directory, "handover")
     }
 
     /// Whether an earlier process has recorded statements, which were only in its memory.
     pub(crate) fn has_lost_statements(&self) -> bool {
-        self.path.join(RECORDED_FILE).exists()
+        entry(&self.directory, RECORDED_FILE).exists()
     }
 
     /// Lets the next process know that this one records statements.
     pub(crate) fn note_recording(&self) {
-        if let Err(error) = File::create(self.path.join(RECORDED_FILE)) {
+        if let Err(error) = File::create(entry(&self.directory, RECORDED_FILE)) {
             warn!(path = %self.path.display(), %error, "the check of statements will not learn of a restart");
         }
     }
@@ -112,7 +123,7 @@ impl Store {
     /// A file that cannot be read counts as none, which is always safe.
     pub(crate) fn read(&self) -> Option<Stored> {
         let path = self.path.join(SIDE_FILE);
-        let stored = match fs::read(&path) {
+        let stored = match fs::read(entry(&self.directory, SIDE_FILE)) {
             Ok(bytes) => Stored::decode(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => Err(error.into()),
@@ -122,18 +133,18 @@ impl Store {
 
     /// Deletes the stored side durably. That also works on a full disk.
     pub(crate) fn clear(&self) -> io::Result<()> {
-        match fs::remove_file(self.path.join(SIDE_FILE)) {
+        match fs::remove_file(entry(&self.directory, SIDE_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => self.directory.sync_all(),
         }
     }
 
     fn write(&self, stored: &Stored) -> io::Result<()> {
-        let temporary = self.path.join("side.new");
+        let temporary = entry(&self.directory, "side.new");
         let mut file = File::create(&temporary)?;
         file.write_all(&stored.encode())?;
         file.sync_all()?;
-        fs::rename(temporary, self.path.join(SIDE_FILE))?;
+        fs::rename(temporary, entry(&self.directory, SIDE_FILE))?;
         self.directory.sync_all()
     }
 }
@@ -185,6 +196,24 @@ impl SideWriter {
     }
 }
 
+/// Another user can have created the directory beforehand, if `--data-dir` is a shared one such as `/tmp`.
+fn make_private(directory: &File, user: Uid) -> io::Result<()> {
+    let metadata = directory.metadata()?;
+    if metadata.uid() != user.as_raw() {
+        return Err(io::Error::other(format!("it belongs to the user with the ID {}", metadata.uid())));
+    }
+    if metadata.mode() & 0o777 != PRIVATE_MODE {
+        directory.set_permissions(Permissions::from_mode(PRIVATE_MODE))?;
+    }
+    Ok(())
+}
+
+/// A path through the descriptor. It stays in the checked directory if somebody renames that, and it fits into the 107
+/// bytes of a socket's address.
+fn entry(directory: &File, name: &str) -> PathBuf {
+    format!("/proc/self/fd/{}/{name}", directory.as_raw_fd()).into()
+}
+
 /// As in the XDG Base Directory Specification.
 fn default_parent() -> Option<PathBuf> {
     let named = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
@@ -225,6 +254,22 @@ mod tests {
         assert!(writer.update(status(Phase::Held)));
 
         fs::write(&file, "damaged").unwrap();
+        assert_eq!(store.read(), None);
+    }
+
+    #[test]
+    fn no_other_user_can_plant_a_side_or_reach_the_socket() {
+        let parent = tempfile::tempdir().unwrap();
+        let [path, moved] = ["proxy", "moved"].map(|name| parent.path().join(name));
+        fs::create_dir(&path).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o777)).unwrap();
+        let store = Store::at(path.clone()).unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, PRIVATE_MODE);
+        make_private(&store.directory, Uid::from_raw(Uid::effective().as_raw() + 1)).unwrap_err();
+
+        fs::rename(&path, moved).unwrap();
+        let planted = Stored { welcome: Welcome::default(), directive: DIRECTIVE };
+        Store::at(path).unwrap().write(&planted).unwrap();
         assert_eq!(store.read(), None);
     }
 
