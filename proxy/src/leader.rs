@@ -17,7 +17,7 @@ use dm_runtime::{
 };
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Streaming;
@@ -36,7 +36,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(250));
 /// The pause after a refusal that only a person can fix.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
-/// How long clients wait for the masters at a start, before the proxy decides without them.
+/// How long a proxy tries to reach a master at its start, before it decides without them.
 const FIRST_ROUND: Duration = Duration::from_secs(1);
 /// A stream on which so many messages wait is given up.
 const OUTBOX: usize = 64;
@@ -83,18 +83,19 @@ impl Leader {
 
     /// Tries each master once. `None`: no leader has answered.
     ///
+    /// A master that was reached in time gets [`SILENCE`] for its answer. It may have to query the source first, and
+    /// the stored side may be that of an earlier migration.
+    ///
     /// # Errors
     /// As [`Self::attach`].
     pub(crate) async fn try_attach(&mut self) -> Result<Option<Welcome>> {
-        let round = async {
-            for _ in 0..self.masters.len() {
-                if let Some(welcome) = self.try_next().await? {
-                    return Ok(Some(welcome));
-                }
+        let reach_by = Instant::now() + FIRST_ROUND;
+        for _ in 0..self.masters.len() {
+            if let Some(welcome) = self.try_next(reach_by).await? {
+                return Ok(Some(welcome));
             }
-            anyhow::Ok(None)
-        };
-        timeout(FIRST_ROUND, round).await.unwrap_or(Ok(None))
+        }
+        Ok(None)
     }
 
     /// Tries the masters until the leader welcomes this proxy.
@@ -104,7 +105,7 @@ impl Leader {
     pub(crate) async fn attach(&mut self) -> Result<Welcome> {
         let mut pauses = REDIAL;
         loop {
-            if let Some(welcome) = self.try_next().await? {
+            if let Some(welcome) = self.try_next(Instant::now() + SILENCE).await? {
                 return Ok(welcome);
             }
             sleep(pauses.after_failure()).await;
@@ -118,11 +119,11 @@ impl Leader {
     }
 
     /// Tries the next master, and the leader that it names.
-    async fn try_next(&mut self) -> Result<Option<Welcome>> {
+    async fn try_next(&mut self, reach_by: Instant) -> Result<Option<Welcome>> {
         self.masters.rotate_left(1);
         let (mut addr, mut is_hinted) = (self.masters.last().cloned().unwrap_or_default(), false);
         let (reason, is_permanent) = loop {
-            match timeout(SILENCE, self.open(&addr)).await {
+            match timeout(SILENCE, self.open(&addr, reach_by)).await {
                 Ok(Ok((Down::Welcome(welcome), stream))) => {
                     self.on_welcome(addr, &welcome, stream);
                     return Ok(Some(welcome));
@@ -218,7 +219,7 @@ impl Leader {
         );
     }
 
-    async fn open(&self, addr: &str) -> Result<(Down, Stream)> {
+    async fn open(&self, addr: &str, reach_by: Instant) -> Result<(Down, Stream)> {
         // `dmctl migrate` removes the file while it does not run, because its port may then be somebody else's.
         let bearer = match &self.token_file {
             Some(path) => {
@@ -228,12 +229,13 @@ impl Leader {
             }
             None => self.bearer.clone(),
         };
-        let mut client = ProxiesClient::with_interceptor(self.dialer.connect(addr).await?, bearer)
-            .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        let channel = timeout_at(reach_by, self.dialer.connect(addr)).await.context("no answer")??;
+        let mut client =
+            ProxiesClient::with_interceptor(channel, bearer).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let (outbox, queue) = mpsc::channel(OUTBOX);
         outbox.try_send(Up::Hello(self.hello.clone()))?;
         let messages = ReceiverStream::new(queue).map(|body| ProxyMessage { body: Some(body) });
-        let mut inbox = client.attach_proxy(messages).await?.into_inner();
+        let mut inbox = timeout_at(reach_by, client.attach_proxy(messages)).await.context("no answer")??.into_inner();
         let first = inbox.message().await?.and_then(|it| it.body).context("the master has closed the stream")?;
         Ok((first, Stream { outbox, inbox }))
     }
