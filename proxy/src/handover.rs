@@ -2,13 +2,18 @@
 //!
 //! The sockets are never closed, so the kernel refuses no connection and keeps those that are queued. The protocol is one
 //! message on a Unix socket: the predecessor sends a byte with the descriptors, or closes the connection to refuse.
+//! Only the proxy's user can reach that socket, because the store's directory is private.
 
 use std::{
-    fs,
+    env, fs,
     io::{self, IoSlice, IoSliceMut},
     mem::MaybeUninit,
     net::{self, SocketAddr},
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::net::UnixDatagram,
+    },
+    path::Path,
     time::Duration,
 };
 
@@ -33,6 +38,8 @@ use crate::{gatekeeper::View, store::Store};
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The pause after a failure, which lasts while no file descriptor is free.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Names systemd's socket, if the unit has `NotifyAccess`.
+const NOTIFY_SOCKET_ENV: &str = "NOTIFY_SOCKET";
 /// For the application's port and the status port.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(2));
 
@@ -102,9 +109,21 @@ async fn try_offer(store: &Store, view: &watch::Sender<View>, sockets: &[Borrowe
         if !is_at_rest || store.read().is_none() {
             warn!("a new dm-proxy cannot replace this one during a cutover, or without a stored side");
         } else if send(&successor, sockets).is_ok() {
+            if let Some(systemd) = env::var_os(NOTIFY_SOCKET_ENV)
+                && let Err(error) = name_main_process(Path::new(&systemd), &successor)
+            {
+                warn!(%error, "cannot name the new dm-proxy to systemd, which will stop the unit when this one exits");
+            }
             return Ok(());
         }
     }
+}
+
+/// Makes systemd supervise the successor, as in `sd_notify(3)`. The successor cannot do that itself: this process may exit
+/// first, and systemd would then stop the whole unit.
+fn name_main_process(systemd: &Path, successor: &UnixStream) -> io::Result<()> {
+    let pid = successor.peer_cred()?.pid().ok_or(io::ErrorKind::Unsupported)?;
+    UnixDatagram::unbound()?.send_to(format!("MAINPID={pid}").as_bytes(), systemd).map(drop)
 }
 
 /// Never waits, because nothing else has been sent on the connection.
@@ -129,4 +148,21 @@ fn receive(predecessor: &UnixStream) -> io::Result<Option<Inheritance>> {
         }
     }
     Ok((n_bytes > 0).then_some(Inheritance(listeners)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn systemd_learns_the_process_of_the_successor() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("notify");
+        let systemd = UnixDatagram::bind(&path).unwrap();
+        let (successor, _its_end) = UnixStream::pair().unwrap();
+        name_main_process(&path, &successor).unwrap();
+        let mut message = [0; 64];
+        let n_bytes = systemd.recv(&mut message).unwrap();
+        assert_eq!(String::from_utf8_lossy(&message[..n_bytes]), format!("MAINPID={}", std::process::id()));
+    }
 }
