@@ -76,8 +76,8 @@ impl ConnectionState {
             self.client = Client::Application;
         }
         match self.client {
-            // DM selects no default database, and quotes every table with its database.
-            Client::Unknown => self.database.is_empty() && sql.contains("`.`"),
+            // DM selects no default database.
+            Client::Unknown => self.database.is_empty() && has_own_names(sql),
             Client::Application => false,
             Client::Dm => true,
         }
@@ -196,6 +196,12 @@ impl LogReader {
         }
         self.sessions.entry(self.session_id).or_default()
     }
+}
+
+/// Whether the first qualified name is a quoted table with its database, as in DM's queries. ORMs qualify their columns.
+fn has_own_names(sql: &str) -> bool {
+    let before_name = sql.split_once("`.`").and_then(|(head, _)| head.rsplit_once('`'));
+    before_name.is_some_and(|(head, _)| head.ends_with(" FROM "))
 }
 
 /// Splits `TIME \t ID COMMAND \t ARGUMENT`. MariaDB prints a tab instead of a time that has not changed.

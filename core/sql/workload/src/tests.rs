@@ -92,6 +92,15 @@ fn the_sessions_of_dm_are_left_out() {
 }
 
 #[test]
+fn the_pooled_sessions_of_an_orm_are_not_taken_for_dm() {
+    for sql in
+        ["SELECT `t`.`id` FROM `t`", "SELECT * FROM `t` ORDER BY `t`.`id`", "SELECT `shop`.`t`.`id` FROM `shop`.`t`"]
+    {
+        assert_eq!(read(&format!("\t\t 1 Query\t{sql}\n")).unwrap().kinds().len(), 1, "{sql}");
+    }
+}
+
+#[test]
 fn settings_are_plain_values_of_the_session() {
     let set = "SET NAMES 'utf8' COLLATE utf8_bin, @@SESSION.sql_mode = 'ANSI', GLOBAL a = 1, time_zone = 'UTC'";
     let workload = read(&format!("\t\t 1 Query\t{set}")).unwrap();
