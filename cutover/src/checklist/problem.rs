@@ -16,6 +16,8 @@ pub(crate) enum ChecklistProblem {
     SchemaBeyondRepair { differences: String },
     #[error("the target compares and sorts by {to} instead of {from}: {columns}")]
     OtherCollation { from: String, to: String, columns: String },
+    #[error("these JSON columns are LONGTEXT in the target, so drivers such as mysql2 will return strings: {columns}")]
+    JsonAsText { columns: String },
     #[error("in the target, the keys of {tables} are unique only together with `{column}`")]
     ShardColumn { column: String, tables: String },
     #[error(
@@ -117,6 +119,10 @@ impl Coded for ChecklistProblem {
             Self::OtherCollation { .. } => (
                 61567,
                 "Accents, trailing spaces and the sort order may count differently. The item Statements names queries whose answers change.",
+            ),
+            Self::JsonAsText { .. } => (
+                61953,
+                "If the application expects its driver to return objects, let it parse strings too, or change these columns to JSON in the target.",
             ),
             Self::ShardColumn { .. } => (
                 61568,

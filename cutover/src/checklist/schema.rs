@@ -47,6 +47,8 @@ struct Comparison<'a> {
     collations: BTreeSet<(String, String)>,
     /// The columns whose collation has other rules in the target, by their collation in the source and there.
     substituted: BTreeMap<(String, String), BTreeSet<String>>,
+    /// The JSON columns of MariaDB that the target reports to drivers as text.
+    json_texts: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -121,6 +123,10 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
         ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }.finding(Severity::Warning)
     }));
+    if !comparison.json_texts.is_empty() {
+        let columns = short_list(&comparison.json_texts);
+        findings.push(ChecklistProblem::JsonAsText { columns }.finding(Severity::Warning));
+    }
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
         ChecklistProblem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
     }));
@@ -182,7 +188,8 @@ impl<'a> Comparison<'a> {
                 .with_binary_columns(&source.config.binary_columns);
             sources.push((translator, dialects(&facts, &target_facts)));
         }
-        Ok(Self { migration, target, sources, collations: BTreeSet::new(), substituted: BTreeMap::new() })
+        let (collations, substituted, json_texts) = Default::default();
+        Ok(Self { migration, target, sources, collations, substituted, json_texts })
     }
 
     /// `None` if a source table cannot be parsed.
@@ -196,6 +203,10 @@ impl<'a> Comparison<'a> {
                 self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
             }
             self.collations.insert((from, to));
+        }
+        if self.target.product != Product::MariaDb {
+            let columns = shards.iter().flat_map(|shard| shard.table.json_texts(target));
+            self.json_texts.extend(columns.map(|column| format!("{}.{}", table.name, quote_identifier(column))));
         }
         // Most tables are equal, and a translation costs more than the comparison.
         if schema::differences(&shards, target).is_empty() {

@@ -21,6 +21,10 @@ pub(crate) async fn what_a_table_has_lost_is_repaired(shop: &Shop<'_>) -> Result
     for loss in ["AUTO_INCREMENT", "DEFAULT", "utf8mb4_bin", "by_note", "FOREIGN KEY"] {
         ensure!(text.contains(loss), "{text}");
     }
+    if shop.source.kind() == ServerKind::MariaDb && shop.target.kind() != ServerKind::MariaDb {
+        shop.target.execute(&["ALTER TABLE moved.customer MODIFY tags LONGTEXT COLLATE utf8mb4_bin"]).await?;
+        shop.expect(Topic::Schema, &[61953]).await?;
+    }
     shop.target.execute(&["SET foreign_key_checks = 0", "DROP TABLE moved.customer"]).await?;
     shop.expect(Topic::Schema, &[61541]).await.map(drop)
 }

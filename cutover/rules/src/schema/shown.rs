@@ -3,7 +3,7 @@
 
 use dm_ddl::{
     Capabilities, SqlMode,
-    table::{Column, Index, IndexKind, Table, of_collation, parse_create, standard_name},
+    table::{Column, DataType, Index, IndexKind, Table, of_collation, parse_create, standard_name},
 };
 use dm_model::TableName;
 
@@ -71,6 +71,17 @@ impl ShownTable {
     pub fn collations<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = (&'a str, (String, String))> + 'a {
         let pair = |own: &Column| own.collation.clone().zip(target.def.column(&own.name)?.1.collation.clone());
         self.def.columns.iter().filter_map(move |own| Some((own.name.as_str(), pair(own)?)))
+    }
+
+    /// The JSON columns of a MariaDB table that are LONGTEXT in `target`.
+    pub fn json_texts<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = &'a str> + 'a {
+        let is_text =
+            move |name: &str| target.def.column(name).is_some_and(|(_, column)| column.data_type == DataType::LongText);
+        let is_json = |element: &str| Tokens::new(element).find(0, &["CHECK", "(", "json_valid", "("]).is_some();
+        let columns = self.def.columns.iter().zip(&self.elements);
+        columns
+            .filter(move |(column, element)| is_text(&column.name) && is_json(element))
+            .map(|(column, _)| column.name.as_str())
     }
 
     /// The column as in ADD or MODIFY. It names the collation, because the target's table may have another default.

@@ -23,6 +23,13 @@ fn outcome(shards: &[Shard], target: &str) -> (String, String) {
 }
 
 #[test]
+fn only_json_of_mariadb_that_stays_text_is_named() {
+    let source = table("`a` longtext CHECK (json_valid(`a`)), `b` longtext CHECK (json_valid(`b`)), `c` longtext");
+    let target = table("`a` longtext, `b` json, `c` longtext");
+    assert_eq!(Vec::from_iter(source.json_texts(&target)), ["a"]);
+}
+
+#[test]
 fn spellings_and_harmless_additions_are_no_difference() {
     for (source, target) in [
         ("`a` int(11) DEFAULT 1, KEY `x` (`a`)", "`A` bigint DEFAULT '1', `b` int, KEY `y` (`A`,`b`)"),
