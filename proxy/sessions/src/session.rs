@@ -13,6 +13,7 @@ use dm_proxy_gate::{Hold, Policy};
 use dm_proxy_protocol::{Pin, Snapshot, Step};
 use futures::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use crate::{
     error::{End, Result},
@@ -210,6 +211,10 @@ impl<'a> Session<'a> {
                 Some(Ok(())) | None => return Err(End::Stranded("the server closes its connections".to_owned())),
             }
         };
+        // The checklist has not seen a session that began after it.
+        if self.pump.is_encrypted() && !connection.socket.stream.is_tls() {
+            warn!(user = self.pump.identity.user(), "session continues without TLS, which its new server lacks");
+        }
         self.standby = Standby::former(self.pump.switch(connection));
         self.ticket.shared.lock().counters.n_moved += 1;
         self.publish(0, Stage::Unchecked, started);

@@ -79,7 +79,7 @@ impl Obstacle {
             Self::Closed(_) => (61927, "Make sure that these clients reconnect, or end them before the cutover."),
             Self::Plaintext => (
                 61950,
-                "Enable TLS in the target. If the network between the proxy and the target is trusted, accept this finding.",
+                "Enable TLS in the target. Accept this finding only if the network is trusted and these clients merely prefer TLS: one that requires it cannot connect again, unless the proxy has `--listen-ssl-cert`.",
             ),
         }
     }
