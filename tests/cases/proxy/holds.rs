@@ -60,13 +60,26 @@ async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
     let kill = format!("KILL QUERY {}", slow.id());
     // Some servers answer an interrupted SLEEP() with an error.
     let statement = async { anyhow::Ok(slow.query_drop("DO SLEEP(600)").await.ok()) };
+    // On a loaded machine, the checklist may run out of so short a time first.
+    let gives_up = || async {
+        let report = shop.json("cutover shop --max-hold 100ms --timeout 1s").await?;
+        let failed = &report["cutover"];
+        let is_named = |finding: &Value| finding["code"] == 61952 && finding["msg"].to_string().contains("app from");
+        ensure!(failed["findings"].as_array().is_some_and(|findings| findings.iter().any(is_named)), "{report}");
+        wait::always(failed["holds"].as_u64().unwrap_or(0) == 0, || report.to_string())?;
+        Ok(Some(()))
+    };
     let finish = async {
         wait_status(&shop, |it| it["waitingFor"].to_string().contains("longer than --max-hold: app from")).await?;
         let status = shop.json("cutover status shop").await?;
         ensure!(status["cutover"]["holds"].as_u64().unwrap_or(0) == 0, "{status}");
         shop.source.execute_as_root(&[&kill]).await
     };
-    tokio::try_join!(statement, shop.cutover("shop"), finish)?;
+    let cutovers = async {
+        wait::until("a cutover that gives up", SOON, gives_up).await?;
+        tokio::try_join!(shop.cutover("shop"), finish)
+    };
+    tokio::try_join!(statement, cutovers)?;
     ensure!(is_on(&mut slow, &shop.target).await?);
     Ok(())
 }
