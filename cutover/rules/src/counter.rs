@@ -52,26 +52,33 @@ impl Counter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NumberedBy {
     Source,
-    /// No source table has a counter on the column, so the target's own counter may have given out the IDs.
+    /// The target's own counter may have given out IDs, also to rows that are deleted or not yet committed.
     Target,
+}
+
+impl NumberedBy {
+    /// `highest` is the greatest ID in the target table, and `next` the sources' counter, or 0 if they have none.
+    pub fn of(highest: u64, next: u64) -> Self {
+        if highest < next { Self::Source } else { Self::Target }
+    }
 }
 
 /// Whether a table of TiDB needs [`force`] instead of [`Counter::raise`], given its SHOW CREATE TABLE.
 ///
-/// Only `raise` is certain to stay above IDs that TiDB has given out itself. So the counter is lowered only over the
-/// cache that replicated rows have opened, or where the IDs that TiDB has skipped would soon overflow the column.
+/// Only `raise` is certain to stay above IDs that TiDB has given out itself. So such a counter is lowered only if it has
+/// left the column's range, and can give out nothing. Others are lowered over the cache that replicated rows have
+/// opened, or where the IDs that TiDB has skipped would soon overflow the column.
 pub fn needs_force(create_sql: &str, numbered_by: NumberedBy) -> bool {
-    let may_overflow_by_skips = |mode: IdMode| {
-        let n_skipped = mode.n_skipped_ids();
-        AutoIncrement::parse(create_sql)
-            .is_some_and(|counter| counter.next > n_skipped && counter.is_nearly_exhausted(n_skipped))
-    };
-    if create_sql.contains(UNCACHED) {
-        return may_overflow_by_skips(IdMode::MySql);
-    }
+    let is_uncached = create_sql.contains(UNCACHED);
     // Without a clustered index, a cached counter also numbers the hidden `_tidb_rowid`, which must not repeat.
-    create_sql.contains("/*T![clustered_index] CLUSTERED */")
-        && (numbered_by == NumberedBy::Source || may_overflow_by_skips(IdMode::Cached))
+    if !is_uncached && !create_sql.contains("/*T![clustered_index] CLUSTERED */") {
+        return false;
+    }
+    let n_skipped = IdMode::MySql.n_skipped_ids();
+    AutoIncrement::parse(create_sql).is_some_and(|counter| match numbered_by {
+        NumberedBy::Source => !is_uncached || (counter.next > n_skipped && counter.is_nearly_exhausted(n_skipped)),
+        NumberedBy::Target => counter.next > counter.max_id(),
+    })
 }
 
 /// What the ID cache of a table in TiDB means for the application.
@@ -134,6 +141,9 @@ mod tests {
         for (of, key, option, numbered_by, expected) in [
             ("int", "CLUSTERED", UNCACHED, Source, (false, None)),
             ("tinyint", "NONCLUSTERED", UNCACHED, Source, (true, None)),
+            ("smallint", "CLUSTERED", UNCACHED, NumberedBy::of(3, 4), (true, None)),
+            ("smallint", "CLUSTERED", UNCACHED, NumberedBy::of(4, 4), (false, None)),
+            ("smallint", "CLUSTERED", UNCACHED, NumberedBy::of(0, 0), (false, None)),
             ("int", "CLUSTERED", "", Source, (true, Some(Skips))),
             ("int", "CLUSTERED", "", Target, (false, Some(Skips))),
             ("tinyint", "CLUSTERED", "", Target, (true, Some(Skips))),

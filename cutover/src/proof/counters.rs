@@ -31,7 +31,8 @@ pub(crate) struct Counters {
 struct Table {
     name: TableName,
     counter: Counter,
-    is_forced: bool,
+    /// The target's SHOW CREATE TABLE, if the counter may have to be lowered.
+    forceable_sql: Option<String>,
     /// The source tables that have a counter on the same column, each with the index of its source.
     shards: Vec<(usize, TableName)>,
     /// The greatest of their counters in the inventory, and when they were last read.
@@ -55,9 +56,9 @@ impl Counters {
                     first = first.max(next);
                 }
             }
-            let numbered_by = if shards.is_empty() { NumberedBy::Target } else { NumberedBy::Source };
-            let is_forced = table.create_sql.as_deref().is_some_and(|sql| needs_force(sql, numbered_by));
-            tables.push(Table { name: table.name.clone(), counter, is_forced, shards, first, wanted: first, floor: 0 });
+            let forceable_sql = table.create_sql.clone().filter(|sql| needs_force(sql, NumberedBy::Source));
+            let name = table.name.clone();
+            tables.push(Table { name, counter, forceable_sql, shards, first, wanted: first, floor: 0 });
         }
         let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let mut target = migration.connect_target().await?;
@@ -153,15 +154,15 @@ impl Table {
     /// The statement after which `target` gives out no ID below `next`. A row that is replicated later and has a higher
     /// ID also raises its source's counter, so the outage repeats this.
     async fn statement(&self, target: &mut Inspector, next: u64) -> Result<String> {
-        let sql = match &self.counter {
-            Counter::Increment { column, .. } if self.is_forced => {
-                let query = format!("SELECT MAX({}) FROM {}", quote_identifier(column), self.name);
-                let highest = target.query::<Option<i128>>(&query).await?.pop().flatten();
-                let highest = highest.and_then(|id| u64::try_from(id).ok()).unwrap_or_default();
-                force(&self.name, next.max(highest.saturating_add(1)))
+        let mut sql = self.counter.raise(&self.name, next);
+        if let (Counter::Increment { column, .. }, Some(create_sql)) = (&self.counter, &self.forceable_sql) {
+            let query = format!("SELECT MAX({}) FROM {}", quote_identifier(column), self.name);
+            let highest = target.query::<Option<i128>>(&query).await?.pop().flatten();
+            let highest = highest.and_then(|id| u64::try_from(id).ok()).unwrap_or_default();
+            if needs_force(create_sql, NumberedBy::of(highest, next)) {
+                sql = force(&self.name, next.max(highest.saturating_add(1)));
             }
-            Counter::Increment { .. } | Counter::Random => self.counter.raise(&self.name, next),
-        };
+        }
         Ok(format!("{MARK} {sql}"))
     }
 }
