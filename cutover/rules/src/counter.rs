@@ -108,6 +108,13 @@ pub fn force(table: &TableName, next: u64) -> String {
     format!("ALTER TABLE {table} FORCE AUTO_INCREMENT = {next}")
 }
 
+/// The greatest of a target's `counters` that the table of `create_sql` can take over in a rollback. One that has skipped
+/// beyond the column's range has numbered no row there, and would make each INSERT fail in the former source too.
+pub fn next_within(create_sql: &str, counters: impl IntoIterator<Item = u64>) -> Option<u64> {
+    let end = AutoIncrement::parse(create_sql)?.max_id().saturating_add(1);
+    counters.into_iter().filter(|next| *next <= end).max()
+}
+
 /// A value that a counter at `next` will probably not reach before the outage, if it has advanced by `growth` during the
 /// cutover's preparation. The margin is at most a quarter of what is left in any integer type that can hold `next`.
 pub fn with_margin(next: u64, growth: u64) -> u64 {
@@ -158,6 +165,14 @@ mod tests {
             // TiDB has skipped nothing yet.
             assert!(!needs_force(&sql.replace("30002", "4"), Target), "{sql}");
         }
+    }
+
+    #[test]
+    fn a_rollback_takes_over_no_counter_beyond_the_column() {
+        let sql = "CREATE TABLE t (id TINYINT AUTO_INCREMENT PRIMARY KEY)";
+        assert_eq!(next_within(sql, [5, 6]), Some(6));
+        assert_eq!(next_within(sql, [128, 4_005]), Some(128));
+        assert_eq!(next_within(sql, [4_004, 4_005]), None);
     }
 
     #[test]

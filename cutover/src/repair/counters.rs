@@ -5,7 +5,7 @@
 //! `information_schema` has the next ID of the tidb-server that answers, so that one is used, unless the table has no
 //! cache. Repeating it does no harm.
 
-use dm_cutover_rules::counter::Counter;
+use dm_cutover_rules::counter::{Counter, next_within};
 use dm_ddl::table::AutoIncrement;
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
@@ -38,7 +38,8 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
     let own = counters::read(session, source_names).await?;
     for (shard, table, counter) in counted {
         let name = &shard.name;
-        let next = used.get(&table.name).copied().max(next_uncached(&mut target, table, &shard.create_sql).await?);
+        let known = [used.get(&table.name).copied(), next_uncached(&mut target, table).await?];
+        let next = next_within(&shard.create_sql, known.into_iter().flatten());
         if let Some(next) = next.filter(|next| Some(next) > own.get(name)) {
             let wait = format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}");
             migration.say_held_up(wait, Blockers::Sources);
@@ -55,14 +56,12 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
 }
 
 /// The next ID of a table with `AUTO_ID_CACHE=1`, whichever tidb-server has given out the last one. `None` for another
-/// table, and if restarts of TiDB have skipped beyond the column in `source_sql`, the former source's definition.
-async fn next_uncached(target: &mut Inspector, table: &TargetTable, source_sql: &str) -> Result<Option<u64>> {
+/// table.
+async fn next_uncached(target: &mut Inspector, table: &TargetTable) -> Result<Option<u64>> {
     if !table.create_sql.as_ref().is_some_and(|sql| sql.contains(UNCACHED)) {
         return Ok(None);
     }
-    let current = target.create_table(&table.name).await?.as_deref().and_then(AutoIncrement::parse);
-    let max_id = AutoIncrement::parse(source_sql).map_or(0, |counter| counter.max_id());
-    Ok(current.map(|counter| counter.next).filter(|next| *next <= max_id))
+    Ok(target.create_table(&table.name).await?.as_deref().and_then(AutoIncrement::parse).map(|counter| counter.next))
 }
 
 /// The first value that the sequence has certainly not given out. No row shows which of the cached values were used.
