@@ -27,6 +27,13 @@ impl UpgradeWait {
         Self { source: LogEnd::follow(source), end: Location::default(), began: Instant::now() }
     }
 
+    /// The wait after a refused DDL. Its limit counts from the beginning of an `earlier` wait that is not over. Otherwise
+    /// a source that keeps executing such DDL would delay all copies for as long as the main stream is behind.
+    pub(super) fn after(earlier: Option<Self>, source: &Source) -> Self {
+        let wait = Self::begin(source);
+        Self { began: earlier.map_or(wait.began, |earlier| earlier.began), ..wait }
+    }
+
     /// `main` is the status of the main stream, if that is open.
     pub(super) fn is_over(&mut self, main: Option<&Status>) -> bool {
         if self.end.is_empty() {
