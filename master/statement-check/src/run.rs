@@ -100,6 +100,7 @@ impl<S: TaskStatus> Run<'_, S> {
             for (trial, analysis) in &mut trials {
                 match analysis.as_ref() {
                     Some(Analysis::Session(_) | Analysis::Unchecked(Reason::Setting)) => trial.judge_demands(tidb),
+                    Some(Analysis::Unchecked(Reason::Command)) => trial.judge_command(tidb),
                     Some(analysis) if uses_task(analysis) => trial.judge_clauses(tidb),
                     Some(_) | None => {}
                 }

@@ -72,6 +72,7 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
         ("SELECT SQL_CALC_FOUND_ROWS id FROM users ORDER BY id", "ignores SQL_CALC_FOUND_ROWS"),
         ("SELECT * FROM users LIMIT 1 FOR UPDATE SKIP LOCKED", "SKIP LOCKED, so these statements lock no row"),
         ("SET sql_safe_updates = 1", "ignores sql_safe_updates"),
+        ("LOCK TABLES users WRITE", "ignores LOCK TABLES"),
         ("START TRANSACTION READ ONLY", "ignores READ ONLY"),
     ] {
         expect(&shop.check(&[statement, "SELECT id FROM users"]).await?, &[finding], &[])?;

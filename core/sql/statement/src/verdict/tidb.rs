@@ -19,6 +19,9 @@ const NOOP_FUNCTIONS: &str = "tidb_enable_noop_functions";
 const SKIP_LEVEL_CHECK: &str = "tidb_skip_isolation_level_check";
 const LOCK_PROMOTION: &str = "tidb_enable_shared_lock_promotion";
 const NEW_GROUP_BY_CHECK: &str = "tidb_enable_new_only_full_group_by_check";
+/// The configuration file of the tidb-server, as JSON.
+const CONFIG: &str = "tidb_config";
+const TABLE_LOCKS_ENABLED: &str = r#""enable-table-lock": true"#;
 
 /// The words that can follow a GROUP BY clause.
 const AFTER_GROUP_BY: [&str; 9] = ["having", "order", "limit", "window", "for", "lock", "union", "except", "intersect"];
@@ -65,6 +68,14 @@ const SORTED_GROUPS: Lack = Lack {
     refusal: Some((NOT_SUPPORTED, NOOP_FUNCTIONS)),
     fix: "Move ASC or DESC to an ORDER BY clause.",
 };
+const TABLE_LOCKS: Lack = Lack {
+    name: "LOCK TABLES",
+    consequence: "other sessions can read and write those tables meanwhile",
+    refusal: None,
+    fix: "Set `enable-table-lock = true` in the configuration of each tidb-server. That feature is experimental, and other \
+        sessions then get error 8020 instead of waiting. Otherwise use a transaction with FOR UPDATE, or GET_LOCK(). Give \
+        mysqldump the option --single-transaction.",
+};
 
 impl TiDb {
     /// `variables` has the rows of SHOW GLOBAL VARIABLES whose names begin with `tidb_`.
@@ -96,6 +107,13 @@ impl TiDb {
         } else {
             sorts_groups(&words).then(|| self.outcome(&SORTED_GROUPS, |cause| cause))
         }
+    }
+
+    /// The finding for a statement that is neither a query nor DML, given its outline.
+    pub fn of_command(&self, text: &str) -> Option<Outcome> {
+        let has_table_locks = self.variables.get(CONFIG).is_some_and(|json| json.contains(TABLE_LOCKS_ENABLED));
+        let locks_tables = text.to_ascii_lowercase().starts_with("lock table");
+        (locks_tables && !has_table_locks).then(|| self.outcome(&TABLE_LOCKS, |cause| cause))
     }
 
     /// The finding for a session setting that TiDB refuses or ignores.
@@ -240,6 +258,14 @@ mod tests {
         ] {
             assert_eq!(verdict(lenient.of_statement(text)), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn lock_tables_is_ignored_unless_the_configuration_enables_it() {
+        let of = |text, json| verdict(tidb(&[(CONFIG, json)]).of_command(text));
+        assert_eq!(of("LOCK TABLES …", r#"{"enable-table-lock": false}"#), "ignores");
+        assert_eq!(of("LOCK TABLES …", r#"{"enable-table-lock": true}"#), "");
+        assert_eq!(of("UNLOCK TABLES", "{}"), "");
     }
 
     #[test]
