@@ -47,7 +47,7 @@ pub fn of_task(
         let mut problems = Problems::default();
         for table in &source.tables {
             table_def(&mut problems, table, target, parents);
-            if let Some(text) = few_ids(subtask, table, target) {
+            if let Some(text) = few_ids(subtask, table, &source.tables, target) {
                 problems.add(CheckState::Warn, FindingCode::FewIds, &table.name, text);
             }
             if let Some(engine) = table.table_def.as_ref().ok().and_then(engine_without_transactions)
@@ -114,11 +114,21 @@ fn unmatched_id_rules(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Finding> {
 }
 
 /// The warning for a table whose IDs TiDB would soon use up.
-fn few_ids(subtask: &SubtaskConfig, source: &SourceTable, target: &GatheredTarget) -> Option<String> {
+fn few_ids(
+    subtask: &SubtaskConfig,
+    source: &SourceTable,
+    all: &[SourceTable],
+    target: &GatheredTarget,
+) -> Option<String> {
     let at = source.target.as_ref().ok().filter(|_| target.facts.is_tidb)?;
     let existing = target.tables.get(at).and_then(|table| table.as_ref().ok()).map(|table| (at, table));
     let mode = subtask.table_ids.chosen(&source.name).unwrap_or_default();
-    translation::few_ids(&source.name, &source.create_sql, mode, existing)
+    if existing.is_some() {
+        let tables = target.tables.iter().filter_map(|(name, table)| Some((name, table.as_ref().ok()?)));
+        return translation::few_ids(&source.name, &source.create_sql, mode, existing, tables);
+    }
+    let tables = all.iter().filter_map(|table| Some((&table.name, table.table_def.as_ref().ok()?)));
+    translation::few_ids(&source.name, &source.create_sql, mode, None, tables)
 }
 
 fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {

@@ -3,11 +3,12 @@
 //! The precheck has rewritten each CREATE statement for the target (`translation`), and run those of tables in a
 //! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
 
-use dm_ddl::table::{AutoIncrement, Column, DataType, Table, print};
+use dm_ddl::table::{AutoIncrement, Column, DataType, ForeignKey, Table, print};
 use dm_model::{
     TableName,
     error::{Chain, Coded as _},
     human::count,
+    name::quote_identifier,
 };
 use dm_mysql::scratch_schema::CreateAnswer;
 use dm_rules::table_ids::IdMode;
@@ -79,11 +80,13 @@ pub(super) fn changed_values(table: &Table, existing: Option<&Table>) -> Vec<Str
 
 /// The warning and its fix, if the IDs that TiDB skips at its restarts would soon overflow the AUTO_INCREMENT column of
 /// the source table `name`. `existing`: the target's table, if it is there. Its type and its cache count then.
-pub(super) fn few_ids(
+/// `tables` are those of the side that the fix alters: the target's if the table exists there, otherwise the source's.
+pub(super) fn few_ids<'a>(
     name: &TableName,
     create_sql: &str,
     mode: IdMode,
     existing: Option<(&TableName, &Table)>,
+    tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
 ) -> Option<String> {
     let own = AutoIncrement::parse(create_sql)?;
     let (side, name, mode, counter) = match existing {
@@ -103,17 +106,64 @@ pub(super) fn few_ids(
     counter.is_nearly_exhausted(mode.n_skipped_ids()).then(|| {
         format!(
             "TiDB skips up to {} IDs at each restart, and column `{}` has {} left. If the application inserts into \
-             this table, widen the column in the {side}, and the foreign keys that refer to it: ALTER TABLE {name} MODIFY {}",
+             this table, widen the column in the {side}: {}",
             count(mode.n_skipped_ids()),
             counter.column.name,
             count(counter.max_id().saturating_add(1).saturating_sub(counter.next)),
-            print::column(&Column { data_type, ..counter.column.clone() }),
+            widening(name, &counter.column, &data_type, &Vec::from_iter(tables)).join("; "),
         )
     })
 }
 
+/// The statements that give `data_type` to a column, and to all that refer to it directly or indirectly. A server alters
+/// no column of a foreign key, so those keys are dropped meanwhile.
+fn widening(name: &TableName, column: &Column, data_type: &DataType, tables: &[(&TableName, &Table)]) -> Vec<String> {
+    let (mut drops, mut modifications, mut additions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pending = vec![(name, column)];
+    while let Some((parent, column)) = pending.pop() {
+        let wide = Column { data_type: data_type.clone(), ..column.clone() };
+        let modification = format!("ALTER TABLE {parent} MODIFY {}", print::column(&wide));
+        if modifications.contains(&modification) {
+            continue;
+        }
+        modifications.push(modification);
+        for &(child, table) in tables {
+            for key in &table.foreign_keys {
+                let (Some(key_name), Some(referring)) = (&key.name, referring_column(key, child, parent, column))
+                else {
+                    continue;
+                };
+                let removal = format!("ALTER TABLE {child} DROP FOREIGN KEY {}", quote_identifier(key_name));
+                if !drops.contains(&removal) {
+                    drops.push(removal);
+                    additions.push(format!("ALTER TABLE {child} ADD {}", print::foreign_key(key)));
+                }
+                pending.extend(table.column(referring).map(|(_, referring)| (child, referring)));
+            }
+        }
+    }
+    [drops, modifications, additions].concat()
+}
+
+/// The column by which a foreign key of `child` refers to `column` of `parent`.
+fn referring_column<'a>(
+    key: &'a ForeignKey,
+    child: &TableName,
+    parent: &TableName,
+    column: &Column,
+) -> Option<&'a str> {
+    let schema = key.parent_schema.as_ref().unwrap_or(&child.schema);
+    let position = key.parent_columns.iter().position(|name| name.eq_ignore_ascii_case(&column.name))?;
+    key.columns
+        .get(position)
+        .filter(|_| *schema == parent.schema && key.parent_table == parent.table)
+        .map(String::as_str)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::iter::empty;
+
     use super::*;
 
     #[test]
@@ -131,11 +181,29 @@ mod tests {
     fn a_narrow_id_is_named_until_it_is_widened() {
         let create = |of: &str| format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT KEY\n) AUTO_INCREMENT=4");
         let name = TableName::new("s", "t");
-        let warning = few_ids(&name, &create("TINYINT"), IdMode::MySql, None).unwrap();
+        let warning = few_ids(&name, &create("TINYINT"), IdMode::MySql, None, empty()).unwrap();
         assert!(warning.contains("has 124 left"), "{warning}");
         assert!(warning.to_lowercase().contains("alter table `s`.`t` modify `id` int"), "{warning}");
-        assert_eq!(few_ids(&name, &create("INT"), IdMode::Cached, None), None);
+        assert_eq!(few_ids(&name, &create("INT"), IdMode::Cached, None, empty()), None);
         let wide = dm_ddl::table::parse_create(&create("INT"), dm_ddl::SqlMode::default()).unwrap().2;
-        assert_eq!(few_ids(&name, &create("TINYINT"), IdMode::MySql, Some((&name, &wide))), None);
+        assert_eq!(few_ids(&name, &create("TINYINT"), IdMode::MySql, Some((&name, &wide)), empty()), None);
+    }
+
+    #[test]
+    fn the_fix_for_a_narrow_id_widens_the_columns_that_refer_to_it() {
+        let table = |sql: &str| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
+        let child = table("CREATE TABLE c (p TINYINT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id))");
+        let (name, child_name) = (TableName::new("s", "t"), TableName::new("s", "c"));
+        let create = "CREATE TABLE t (id TINYINT AUTO_INCREMENT KEY)";
+        let warning = few_ids(&name, create, IdMode::MySql, None, [(&child_name, &child)].into_iter()).unwrap();
+        let statements = Vec::from_iter(warning.split("ALTER TABLE ").skip(1).map(str::to_lowercase));
+        let expected = [
+            "`s`.`c` drop foreign key `f`",
+            "`s`.`t` modify `id` int",
+            "`s`.`c` modify `p` int",
+            "`s`.`c` add constraint `f` foreign key",
+        ];
+        assert_eq!(statements.len(), expected.len(), "{warning}");
+        assert!(statements.iter().zip(expected).all(|(sql, start)| sql.starts_with(start)), "{warning}");
     }
 }
