@@ -8,6 +8,7 @@ use std::mem::discriminant;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::TableName;
 use dm_row::literal::Dialect;
+use dm_rules::table_ids::IdMode;
 use dm_translate::{Collations, shard_column::ShardKeys};
 
 use super::{DueTable, Error, TableSurvey, TargetKind, attributes::TidbAttributes};
@@ -69,7 +70,14 @@ impl AutoCopy {
         } else if used.has_own_rows && !found.is_target_empty {
             Some("it may have rows that the source lacks".to_owned())
         } else if attributes == TidbAttributes::SetByUser {
-            Some("it has attributes that only TiDB knows".to_owned())
+            // DM may have scattered the table under a former name.
+            let lacks_only_a_rule = TidbAttributes::of(&used.create_sql, Some(IdMode::Scattered)) != attributes;
+            let TableName { schema, table } = &due.row.table;
+            Some(if lacks_only_a_rule {
+                format!("it is scattered, but the task's `table-ids` lacks the entry `{schema}.{table}=scattered`")
+            } else {
+                "it has attributes that only TiDB knows".to_owned()
+            })
         } else {
             found.target.and_then(|there| self.own_part(config, due, found.source, there))
         };
