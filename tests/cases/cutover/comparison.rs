@@ -80,3 +80,22 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    let database = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
+    let table =
+        "CREATE TABLE app.t (id TINYINT AUTO_INCREMENT, PRIMARY KEY (id) /*T![clustered_index] NONCLUSTERED */)";
+    env.target.execute(&[database, table]).await?;
+    env.maria.execute(&[database, table, "INSERT INTO app.t VALUES (1), (2), (3)"]).await?;
+    env.migrate("app", &["maria"], "", "").await?;
+    let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
+    ensure!(report.contains("column of `app`.`t`, so the first INSERT would fail"), "{report}");
+    env.target.execute(&["ALTER TABLE app.t MODIFY id INT NOT NULL AUTO_INCREMENT"]).await?;
+    env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
+    env.target.execute(&["INSERT INTO app.t VALUES (NULL)"]).await?;
+    ensure!(env.target.number("SELECT COUNT(*) FROM app.t WHERE id > 3").await? == 1);
+    Ok(())
+}
