@@ -66,6 +66,8 @@ pub struct Review {
     /// Why the source's triggers and events cannot be moved to the target and restored later. Each forbids a reverse
     /// task.
     pub irreversible: Vec<String>,
+    /// The quoted accounts that reach the migrated databases only in the target, and that are not DM's.
+    pub strangers: Vec<String>,
     pub fingerprint: Fingerprint,
 }
 
@@ -111,6 +113,7 @@ pub async fn review(
         scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
         update: objects.update,
         irreversible: objects.irreversible,
+        strangers: accounts.plan.strangers,
         fingerprint,
     })
 }

@@ -31,6 +31,8 @@ pub struct Source {
     pub rules: Rules,
     /// The accounts that the write blocks of finished cutovers keep locked on its server.
     pub own_locks: Vec<Account>,
+    /// The [`strangers`](crate::checklist::Review::strangers) of the cutover that has led to its server.
+    pub strangers: Vec<String>,
     online_ddl: Option<OnlineDdl>,
 }
 
@@ -98,6 +100,7 @@ impl Source {
             rules: config.rules()?,
             online_ddl: online_ddl.filter(|_| patterns.enabled),
             own_locks: Vec::new(),
+            strangers: Vec::new(),
             config,
         })
     }

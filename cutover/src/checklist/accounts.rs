@@ -59,7 +59,12 @@ impl Accounts {
         for (source, routes) in migration.sources.iter().zip(&objects.routes) {
             let mut server = source.connect().await?;
             let catalog = read(&mut server, &source.config.from, source.side(), &mut hidden).await?;
-            origins.extend(catalog.map(|catalog| Origin { catalog, routes, own_locks: &source.own_locks }));
+            origins.extend(catalog.map(|catalog| Origin {
+                catalog,
+                routes,
+                own_locks: &source.own_locks,
+                strangers: &source.strangers,
+            }));
         }
         let command = prepare_command(migration);
         let Some(catalog) = in_target.filter(|_| hidden.is_empty()) else {

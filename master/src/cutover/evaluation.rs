@@ -44,6 +44,7 @@ pub(super) struct Evaluation {
     pub(super) update: ObjectUpdate,
     pub(super) inventory: Inventory,
     pub(super) fingerprint: Fingerprint,
+    pub(super) strangers: Vec<String>,
 }
 
 /// The task's status as the leader has it.
@@ -170,6 +171,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         update: review.update,
         inventory,
         fingerprint: review.fingerprint,
+        strangers: review.strangers,
     })
 }
 

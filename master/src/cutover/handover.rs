@@ -83,7 +83,8 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     } else {
         (Box::pin(evaluate_task(&status, migration)).await?, None)
     };
-    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables } = evaluation;
+    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables, strangers } =
+        evaluation;
     let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
     if n_bytes > MAX_STORED_BYTES {
         return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
@@ -91,6 +92,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     for (name, text) in &scripts {
         run.store(&format!("{name}.sql"), text).await?;
     }
+    run.store(run::STRANGERS, &strangers.join("\n")).await?;
     if checklist.is_ready() && migration.options.rollback.is_none() {
         run.store(repair::BASELINE, &Box::pin(repair::baseline(migration, &inventory, &tables)).await?).await?;
     }

@@ -8,6 +8,7 @@ use dm_cutover_machine::{
     Cutover, Event, Options, Secret, Step,
     plan::{Account, Restriction},
 };
+use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{
@@ -30,6 +31,8 @@ use crate::{
 
 /// Well below the limit of a log entry.
 pub(super) const PART_BYTES: usize = 256 << 10;
+/// The file of a record that lists the accounts which only its target had, one on each line.
+pub(super) const STRANGERS: &str = "strangers";
 
 pub(super) struct Run<'a> {
     pub(super) context: &'a Context,
@@ -85,7 +88,11 @@ pub(super) fn migration(
         Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?;
     let state = context.leading.borrow().as_ref().map(|leading| leading.cluster.local());
     if let Some(state) = state {
+        let opposite = TaskName::parse(reverse_name(task.as_str())).ok();
+        let arrival = opposite.and_then(|opposite| state.cutover_in_force(&opposite));
+        let strangers = arrival.and_then(|record| record.cutover.files.get(STRANGERS)).map_or("", String::as_str);
         for source in &mut migration.sources {
+            source.strangers = strangers.lines().map(str::to_owned).collect();
             source.own_locks = locked_accounts(&state, &source.config.from.address());
         }
     }

@@ -28,6 +28,9 @@ pub struct Origin<'a> {
     pub routes: &'a Routes,
     /// The accounts that DM's write blocks have locked there. They count as unlocked.
     pub own_locks: &'a [plan::Account],
+    /// The [`Plan::strangers`] of the cutover that has led to this server. They are not new, so the target need not get
+    /// them, unless they can write: the write block would leave their clients without a server.
+    pub strangers: &'a [String],
 }
 
 /// The target.

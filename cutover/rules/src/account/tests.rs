@@ -47,6 +47,7 @@ struct Case {
     source: Catalog,
     target: Catalog,
     own_locks: Vec<plan::Account>,
+    strangers: Vec<String>,
     is_rollback: bool,
     adopts: bool,
     /// The databases that are routed to `my_shop`.
@@ -55,7 +56,15 @@ struct Case {
 
 impl Case {
     fn new(source: Catalog, target: Catalog) -> Self {
-        Self { source, target, own_locks: Vec::new(), is_rollback: false, adopts: false, databases: &["shop"] }
+        Self {
+            source,
+            target,
+            own_locks: Vec::new(),
+            strangers: Vec::new(),
+            is_rollback: false,
+            adopts: false,
+            databases: &["shop"],
+        }
     }
 
     fn plan(&self) -> Plan {
@@ -83,7 +92,9 @@ impl Case {
             adopts: *adopts,
             verified: nobody,
         };
-        Plan::new(&[Origin { catalog: self.source.clone(), routes: &routes, own_locks: &[] }], &target, request)
+        let source =
+            Origin { catalog: self.source.clone(), routes: &routes, own_locks: &[], strangers: &self.strangers };
+        Plan::new(&[source], &target, request)
     }
 
     /// The statements as they are shown, without those for marks, and without the hosts.
@@ -232,6 +243,17 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
     let extended = case(&["SELECT, INSERT ON `shop`.*"]);
     assert_eq!(extended.statements(), [r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]);
     assert_eq!(Case { source: mysql(&[]), ..extended }.faults(), ["Taken"]);
+}
+
+#[test]
+fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
+    let monitor = |grant| mysql(&[account("monitor", NATIVE, &[grant])]);
+    let strangers = Case::new(mysql(&[]), monitor("SELECT ON *.*")).plan().strangers;
+    let back =
+        |grant| Case { strangers: strangers.clone(), is_rollback: true, ..Case::new(monitor(grant), mysql(&[])) };
+    assert!(back("SELECT ON *.*").faults().is_empty());
+    assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Differs"]);
+    assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Differs"]);
 }
 
 #[test]

@@ -278,8 +278,7 @@ impl<'a> Planner<'a> {
         let copied = self.wanted.values().filter(|other| other.logs_in).map(|other| other.account);
         let present = self.target.catalog.accounts.iter().filter(|account| account.can_log_in());
         let mut of_user = copied.chain(present).filter(|account| account.user == wanted.account.user);
-        wanted.attainable.0.iter().any(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege))
-            && of_user.all(|account| is_loopback(&account.host))
+        wanted.can_write() && of_user.all(|account| is_loopback(&account.host))
     }
 
     /// An account that no source has, and that DM has created, or would unlock in a rollback. `None` for any other.

@@ -49,6 +49,10 @@ pub(super) fn collect<'a>(
         for account in origin.catalog.accounts.iter().filter(|account| account.name() != PUBLIC) {
             let Some(wanted) = selection.wanted(account) else { continue };
             let name = selection.name_in_target(account);
+            let is_needed = wanted.is_definer || account.is_among(request.named) || wanted.can_write();
+            if origin.strangers.contains(&account.name()) && !is_needed && target.catalog.find(&name).is_none() {
+                continue;
+            }
             match all.get_mut(&name) {
                 Some(known) => known.merge(wanted),
                 None => drop(all.insert(name, wanted)),
@@ -63,6 +67,10 @@ pub(super) fn is_listed(locks: &[plan::Account], account: &Account) -> bool {
 }
 
 impl Wanted<'_> {
+    pub(super) fn can_write(&self) -> bool {
+        self.attainable.0.iter().any(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege))
+    }
+
     fn merge(&mut self, other: Self) {
         self.namesakes.push(other.account);
         self.is_application |= other.is_application;
