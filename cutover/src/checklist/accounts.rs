@@ -85,8 +85,7 @@ impl Accounts {
             task: migration.task.as_str(),
             named: &migration.options.accounts,
             definers: &objects.definers,
-            // After a rollback, the next cutover also returns to a server that the application has used.
-            is_rollback: is_way_back(migration) || !terms.own_locks.is_empty(),
+            is_rollback: is_way_back(migration),
             adopts: terms.adopts,
             verified: terms.verified,
         };

@@ -127,6 +127,11 @@ pub(crate) async fn somebody_elses_account_needs_consent(shop: &Shop<'_>) -> Res
     shop.target.execute_as_root(&["CREATE USER app IDENTIFIED BY 'tenant'", "GRANT SELECT ON crm.* TO app"]).await?;
     ensure!(blocking(shop).await? == [TAKEN]);
     ensure!(!Box::pin(apply(shop, Adoption::Refuse, "old")).await?.is_complete());
+    // The locks of another task's cutover do not excuse its privileges on other databases, as a rollback would.
+    let (migration, own_locks) = (shop.migration("dm")?, [Account { user: "crm".into(), host: "%".into() }]);
+    let beside = Preparation { own_locks: &own_locks, ..preparation(&migration, Adoption::Refuse) };
+    let findings = ok(Box::pin(beside.preview()).await)?.findings;
+    ensure!(findings.iter().any(|finding| finding.code == TAKEN && finding.text.contains("crm")), "{findings:?}");
     let mut tenant = Conn::new(shop.target.opts_as("app", "tenant")).await?;
     ensure!(tenant.query_drop("SELECT * FROM moved.orders").await.is_err());
 
