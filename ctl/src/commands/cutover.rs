@@ -12,6 +12,7 @@ mod scripts;
 mod traffic;
 
 use std::{
+    convert::Infallible,
     io::{self, IsTerminal},
     path::Path,
     time::Duration,
@@ -44,6 +45,8 @@ use crate::{
 
 /// Between the requests of a dry run that compares the tables. The master waits, too.
 const COMPARE_PAUSE: Duration = Duration::from_millis(200);
+/// Between two looks at what a dry run waits for. A wait is named if both see it.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// This process's part in the cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +85,21 @@ fn with_refusal(globals: &Globals, outcome: Result<CommandOutput>) -> Result<Com
         out::line(&CommandOutput::json(&response, "pb.CutoverResponse", false)?.text);
     }
     outcome
+}
+
+/// Prints the long waits of a dry run whose request is under way. `shown` is the last wait that was printed.
+async fn name_waits(mut link: Link<'_>, shown: &mut String) -> Infallible {
+    let mut previous = String::new();
+    loop {
+        sleep(LOOK_INTERVAL).await;
+        let wait = link.dry_run_waiting_for().await;
+        let subject = progress::subject(&wait);
+        if !wait.is_empty() && subject == previous && subject != progress::subject(shown) {
+            say(&format!("Waiting for {wait}"));
+            *shown = wait;
+        }
+        previous = subject;
+    }
 }
 
 struct Invocation<'a> {
@@ -133,7 +151,12 @@ impl<'a> Invocation<'a> {
         let (task, compare) = (self.link.task.clone(), options.recompare);
         let mut response = loop {
             let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
-            let response = self.link.check(request, rollback).await?;
+            let observer = self.link.clone();
+            let response = tokio::select! {
+                biased;
+                response = Box::pin(self.link.check(request, rollback)) => response?,
+                never = Box::pin(name_waits(observer, &mut shown)) => match never {},
+            };
             if response.waiting_for.is_empty() {
                 break response;
             }

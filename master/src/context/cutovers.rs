@@ -14,7 +14,11 @@ const CLIENT_SILENCE: Duration = Duration::from_secs(5);
 
 /// One entry for each task that has had a cutover.
 #[derive(Default)]
-pub(crate) struct Cutovers(Mutex<HashMap<TaskName, Live>>);
+pub(crate) struct Cutovers {
+    live: Mutex<HashMap<TaskName, Live>>,
+    /// By the task that the operator has named. A channel closes when its dry run ends.
+    dry_runs: Mutex<HashMap<String, watch::Receiver<String>>>,
+}
 
 /// The names of a cutover's sides in messages.
 #[derive(Clone)]
@@ -36,6 +40,22 @@ impl Cutovers {
     /// What the current step of the cutover `id` waits for.
     pub(crate) fn waiting_for(&self, task: &TaskName, id: Revision) -> watch::Sender<String> {
         self.with(task, id, |live| live.waiting_for.clone())
+    }
+
+    /// Returns where a new dry run of `task` says what it waits for.
+    pub(crate) fn begin_dry_run(&self, task: &str) -> watch::Sender<String> {
+        let (progress, shown) = watch::channel(String::new());
+        let mut dry_runs = self.dry_runs.lock().unwrap_or_else(PoisonError::into_inner);
+        dry_runs.retain(|_, earlier| earlier.has_changed().is_ok());
+        dry_runs.insert(task.to_owned(), shown);
+        progress
+    }
+
+    /// Empty unless the latest dry run of `task` is still running.
+    pub(crate) fn dry_run_waiting_for(&self, task: &str) -> String {
+        let dry_runs = self.dry_runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = dry_runs.get(task).filter(|shown| shown.has_changed().is_ok());
+        running.map(|shown| shown.borrow().clone()).unwrap_or_default()
     }
 
     /// Calls `name` only the first time: it parses the task's files, and the status is polled during the outage.
@@ -72,11 +92,26 @@ impl Cutovers {
             attended_at: Instant::now(),
             is_target_unreachable: false,
         };
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let live = all.entry(task.clone()).or_insert_with(new);
         if live.id < id {
             *live = new();
         }
         read(live)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_of_a_dry_run_is_shown_only_while_it_runs() {
+        let cutovers = Cutovers::default();
+        let progress = cutovers.begin_dry_run("shop");
+        progress.send_replace("the list of tables".to_owned());
+        assert_eq!(["shop", "crm"].map(|task| cutovers.dry_run_waiting_for(task)), ["the list of tables", ""]);
+        drop(progress);
+        assert_eq!(cutovers.dry_run_waiting_for("shop"), "");
     }
 }

@@ -175,6 +175,16 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     })
 }
 
+/// Names the transactions that hold up `work`. The driver does that only for the waits of its own migration, and so
+/// neither for a dry run nor for a repair, which waits in the name of the cutover that it takes back.
+pub(super) async fn naming_blockers<T>(migration: &Migration, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        never = Box::pin(dm_cutover::name_blockers(migration)) => match never {},
+    }
+}
+
 /// The fatal findings if the write block of `lifted` has account locks that another cutover needs, too.
 pub(super) async fn shared_locks(context: &Context, state: &State, lifted: &CutoverRecord) -> Result<Vec<Finding>> {
     let migration = |record: &CutoverRecord| {

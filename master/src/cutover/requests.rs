@@ -37,7 +37,7 @@ use super::{
     acceptances,
     completion::VALIDATION,
     driver,
-    evaluation::{LocalStatus, comparison::Comparison, data, evaluate},
+    evaluation::{LocalStatus, comparison::Comparison, data, evaluate, naming_blockers},
     primaries,
     problem::DriverProblem,
     run, status, way_back,
@@ -106,7 +106,7 @@ pub(super) async fn dry_run(
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let given = request.options.unwrap_or_default();
     let revoked = acceptances::parse(&given.revoke)?;
-    let (options, progress) = (options(given, rollback)?, watch::Sender::default());
+    let (options, progress) = (options(given, rollback)?, context.cutovers.begin_dry_run(&request.task));
     let mut migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
     migration.options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let status = LocalStatus { context, leading, task: &task };
@@ -124,14 +124,15 @@ pub(super) async fn dry_run(
             never = Box::pin(dm_cutover::name_blockers(&migration)) => match never {},
         }
     } else {
-        Some(Box::pin(data(&status, &migration, Effort::Stored)).await)
+        Some(naming_blockers(&migration, Box::pin(data(&status, &migration, Effort::Stored))).await)
     };
     let Some(data) = data else {
         let waiting_for = Some(progress.borrow().clone()).filter(|it| !it.is_empty());
         let waiting_for = waiting_for.unwrap_or_else(|| "the comparison".to_owned());
         return Ok(pb::CheckCutoverResponse { result: true, waiting_for, ..Default::default() });
     };
-    let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?)).await.map_err(failed)?;
+    let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?));
+    let evaluation = naming_blockers(&migration, evaluation).await.map_err(failed)?;
     let checklist = evaluation.checklist.abridged(Audience::Operator);
     Ok(pb::CheckCutoverResponse {
         result: true,
@@ -217,7 +218,8 @@ pub(crate) fn list(
     let mut records: Vec<_> = records.collect();
     records.sort_by(|a, b| (a.subject(), a.cutover.id).cmp(&(b.subject(), b.cutover.id)));
     let cutovers = records.into_iter().map(|record| status::of(context, state, record, term)).collect();
-    Ok(pb::ListCutoversResponse { result: true, msg: view.note(), cutovers })
+    let dry_run_waiting_for = context.cutovers.dry_run_waiting_for(&request.task);
+    Ok(pb::ListCutoversResponse { result: true, msg: view.note(), cutovers, dry_run_waiting_for })
 }
 
 pub(crate) async fn operate(

@@ -89,6 +89,13 @@ impl<'a> Link<'a> {
         Ok(self.read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await).await?.cutovers.pop())
     }
 
+    /// What the task's running dry run waits for. It is tried once, and is empty after a failure.
+    pub(super) async fn dry_run_waiting_for(&mut self) -> String {
+        let request = ListCutoversRequest { task: self.task.clone() };
+        let answer = self.attempt(QUICK_LIMIT, &async |it| it.list_cutovers(request.clone()).await).await;
+        answer.map(|response| response.dry_run_waiting_for).unwrap_or_default()
+    }
+
     /// `rollback`: the method, if it is a rollback that is checked.
     pub(super) async fn check(
         &mut self,

@@ -85,7 +85,7 @@ pub(crate) fn activity(status: &CutoverStatus) -> String {
 }
 
 /// The text of a wait without its parentheses, whose positions and counts change with every status.
-fn subject(text: &str) -> String {
+pub(super) fn subject(text: &str) -> String {
     let mut depth = 0_usize;
     let is_outside = |character: &char| {
         match character {

@@ -25,7 +25,7 @@ use dm_state::{
 };
 use tokio::sync::watch;
 
-use super::LocalStatus;
+use super::{LocalStatus, naming_blockers};
 use crate::{
     context::Context,
     cutover::{
@@ -140,15 +140,6 @@ impl Comparison {
     pub(in crate::cutover) async fn finish(&mut self, run: &Run<'_>, session: &mut Inspector) -> Result<()> {
         let worker = worker(run.context, &self.record)?;
         naming_blockers(&self.forward, Box::pin(self.repair.finish(&self.forward, session, &worker))).await.map(drop)
-    }
-}
-
-/// The driver names the blockers only of the rollback's own waits, and the repair waits in the name of `forward`.
-async fn naming_blockers<T>(forward: &Migration, work: impl Future<Output = T>) -> T {
-    tokio::select! {
-        biased;
-        outcome = work => outcome,
-        never = Box::pin(dm_cutover::name_blockers(forward)) => match never {},
     }
 }
 
