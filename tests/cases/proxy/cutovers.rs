@@ -70,17 +70,34 @@ async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cutover_and_a_rollback_print_twenty_lines_at_most() -> Result<()> {
+    Box::pin(print_twenty_lines_at_most("reverse")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_other_methods_of_a_rollback_print_twenty_lines_at_most() -> Result<()> {
+    Box::pin(print_twenty_lines_at_most("compare")).await?;
+    Box::pin(print_twenty_lines_at_most("discard")).await
+}
+
+async fn print_twenty_lines_at_most(method: &str) -> Result<()> {
     let shop = Shop::start().await?;
     let (a, b) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"))?;
     let mut sessions = [connect(&a).await?, connect(&b).await?];
-    for (verb, primary) in [("cutover", &shop.target), ("rollback", &shop.source)] {
-        let words = [verb, "shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"];
+    let rollback = ["rollback", "--yes", "--method", method];
+    for (command, primary) in [(&["cutover"][..], &shop.target), (&rollback[..], &shop.source)] {
+        let words = [command, &["shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"]].concat();
         let output = shop.cluster.dmctl().run(&words).await?;
         let text = format!("{}{}", output.stderr, output.stdout);
         // A loaded machine has long waits, each of which adds a line.
         let n_lines = text.lines().filter(|line| !line.contains(": waiting for ")).count();
-        let verdict = format!("the primary is now 127.0.0.1:{}/shop", primary.port());
+        let is_discard = command.contains(&"discard");
+        let now = if is_discard { "" } else { "now " };
+        let verdict = format!("the primary is {now}127.0.0.1:{}/shop", primary.port());
         ensure!(output.code == Some(0) && n_lines <= 20 && text.contains(&verdict), "{text}");
+        // A discard closes the sessions of the proxies.
+        if is_discard {
+            sessions[0] = connect(&a).await?;
+        }
         ensure!(is_on(&mut sessions[0], primary).await?);
     }
     Ok(())
