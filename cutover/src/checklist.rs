@@ -135,8 +135,8 @@ fn prepare_command(migration: &Migration) -> String {
 }
 
 /// Whether a cutover has created the task, so that its target is the application's former server. That holds in a
-/// rollback, and also in a cutover that follows one.
-fn is_way_back(migration: &Migration) -> bool {
+/// rollback, and also in a cutover that follows one. `options.rollback` only says which command is running.
+fn is_return(migration: &Migration) -> bool {
     let id = reverse_source_id(&reverse_name(migration.task.as_str()));
     migration.sources.iter().all(|source| source.id().as_str() == id)
 }

@@ -15,5 +15,5 @@ pub use self::{
     advice::{Loss, changefeed_advice, possible_loss, target_position},
     files::task_file,
     health::Trouble,
-    plan::{WayBack, check_late_start, incomparability, plan, swap_sides},
+    plan::{RollbackPlan, check_late_start, incomparability, plan, swap_sides},
 };

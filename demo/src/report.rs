@@ -66,8 +66,8 @@ impl fmt::Display for Report {
             None => {}
         }
         let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
-        let (way_back, primary) = if moved.is_rolled_back { (", and back", "source") } else { ("", "target") };
-        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server{way_back}:")?;
+        let (and_back, primary) = if moved.is_rolled_back { (", and back", "source") } else { ("", "target") };
+        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server{and_back}:")?;
         writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
         moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;
         writeln!(f, "  Longest pause   {} ms", moved.longest_pause.as_millis())?;

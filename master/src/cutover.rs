@@ -12,13 +12,13 @@ mod primaries;
 mod problem;
 pub(crate) mod proxies;
 pub(crate) mod requests;
+mod revocable;
 pub(crate) mod rollback;
 mod run;
 mod session;
 pub(crate) mod statements;
 mod status;
 mod undo;
-mod way_back;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -40,7 +40,7 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
                     biased;
                     () = leading.cancel.cancelled() => {}
                     () = drive_all(&context, &leading) => {}
-                    never = Box::pin(way_back::watch_targets(&context, &leading)) => match never {},
+                    never = Box::pin(revocable::watch_targets(&context, &leading)) => match never {},
                 }
             }
             if leadership.changed().await.is_err() {

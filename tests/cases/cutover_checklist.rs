@@ -89,7 +89,7 @@ async fn accounts_from_mysql_to_tidb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn from_mariadb_to_mysql_8_4() -> Result<()> {
     let (source, target) = tokio::try_join!(MariaDb::start(), MySql::start())?;
-    tell!(source, target, tables::the_way_back_expects_the_original_tables);
+    tell!(source, target, tables::a_rollback_expects_the_original_tables);
     tell_all(source, target).await
 }
 

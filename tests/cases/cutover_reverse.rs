@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover::{
     Inventory, Migration,
-    reverse::{self, WayBack},
+    reverse::{self, RollbackPlan},
 };
 use dm_cutover_machine::{
     CommitPoint, Options,
@@ -53,12 +53,12 @@ impl Pair {
         Migration::new(vec![subtask], options, tokio::sync::watch::channel(String::new()).0)?.context("a migration")
     }
 
-    async fn plan(&self, reverse: Reverse) -> Result<WayBack> {
+    async fn plan(&self, reverse: Reverse) -> Result<RollbackPlan> {
         plan(&self.migration("", "", reverse)?, &[]).await
     }
 
     /// Runs the commands of the findings: that of `source_idx` on the source, the others on the target.
-    async fn fix(&self, way: &WayBack, source_idx: Option<usize>) -> Result<()> {
+    async fn fix(&self, way: &RollbackPlan, source_idx: Option<usize>) -> Result<()> {
         for (idx, finding) in way.item.findings.iter().enumerate() {
             let server = if Some(idx) == source_idx { &self.source } else { &self.target };
             let label = format!("-- on 127.0.0.1:{}\n", server.port());
@@ -73,12 +73,12 @@ fn resolve(task: &str, source: &str) -> Result<SubtaskConfig> {
     Ok(SubtaskConfig::resolve(&TaskConfig::parse(task)?.0, &SourceConfig::parse(source)?.0, None)?)
 }
 
-async fn plan(migration: &Migration, irreversible: &[String]) -> Result<WayBack> {
+async fn plan(migration: &Migration, irreversible: &[String]) -> Result<RollbackPlan> {
     let planned = async { reverse::plan(migration, &Inventory::read(migration).await?, irreversible, None).await };
     Box::pin(planned).await.map_err(|failure| anyhow!("{failure}"))
 }
 
-fn expect(way: &WayBack, findings: &[(Severity, u32)], has_task: bool) -> Result<()> {
+fn expect(way: &RollbackPlan, findings: &[(Severity, u32)], has_task: bool) -> Result<()> {
     let found: Vec<_> = way.item.findings.iter().map(|it| (it.severity, it.code)).collect();
     ensure!(found == findings && way.task.is_some() == has_task, "{way:#?}");
     Ok(())
@@ -112,7 +112,7 @@ async fn printed_grants_are_enough_for_mysql() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_way_back_of_mariadb() -> Result<()> {
+async fn reverse_replication_of_mariadb() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     printed_grants_are_enough(&pair).await?;
     the_task_inherits_rules_and_settings(&pair).await?;

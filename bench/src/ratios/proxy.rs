@@ -23,7 +23,7 @@ pub enum Pair {
     Mysql,
     Mariadb,
     MariadbMysql,
-    /// Needs `TIDB_SERVER` or `TIDB_ADDR`. One cutover, because TiDB has no way back.
+    /// Needs `TIDB_SERVER` or `TIDB_ADDR`. One cutover, because TiDB has no reverse replication.
     MysqlTidb,
 }
 

@@ -104,7 +104,7 @@ pub enum EventRefusal {
     #[error("its checklist found that reverse replication is impossible")]
     Irreversible,
     #[error("its reverse task exists, and a rollback needs this record; stop that task first")]
-    WayBackExists,
+    ReverseTaskExists,
     #[error("its proxies depend on its outcome; stop them, and remove them with `dmctl offline-member --proxy` first")]
     ProxiesAttached,
 }

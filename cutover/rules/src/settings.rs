@@ -105,7 +105,7 @@ pub struct Usage {
     /// There are several sources, which may use `auto_increment_*` to keep their keys apart.
     pub is_merged: bool,
     /// The application has run on the target before, and thus within its limits.
-    pub is_way_back: bool,
+    pub is_return: bool,
 }
 
 impl Usage {
@@ -126,7 +126,7 @@ impl Settings {
         found.extend(self.init_connect(target));
         found.extend(target.optimistic_transactions());
         let equal = EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
-        let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_way_back));
+        let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_return));
         // Some versions have both names of the isolation level.
         let is_alias = |name: &str| name == "tx_isolation" && target.variables.contains_key("transaction_isolation");
         found.extend(variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)));
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_and_the_way_back_excuse_their_differences() {
+    fn a_merge_and_a_return_excuse_their_differences() {
         let source = server("auto_increment_offset=2 max_allowed_packet=64");
         let target = server("auto_increment_offset=1 max_allowed_packet=16");
         assert_eq!(
@@ -386,7 +386,7 @@ mod tests {
             "max_allowed_packet = 64"
         );
         assert_eq!(
-            fixes_for(&source, &target, &Usage { is_way_back: true, ..Usage::default() }),
+            fixes_for(&source, &target, &Usage { is_return: true, ..Usage::default() }),
             "auto_increment_offset = 2"
         );
     }

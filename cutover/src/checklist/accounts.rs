@@ -24,7 +24,7 @@ use dm_rules::block_allow::is_system_schema;
 use self::problem::AccountProblem;
 use crate::{
     Address, Inventory, Migration, Result, Side, Source,
-    checklist::{is_way_back, objects::Objects, prepare_command, problem::reason},
+    checklist::{is_return, objects::Objects, prepare_command, problem::reason},
 };
 
 /// What a plan depends on besides the servers.
@@ -85,7 +85,7 @@ impl Accounts {
             task: migration.task.as_str(),
             named: &migration.options.accounts,
             definers: &objects.definers,
-            is_rollback: is_way_back(migration),
+            is_return: is_return(migration),
             adopts: terms.adopts,
             verified: terms.verified,
         };

@@ -48,7 +48,7 @@ use self::{
     update::{Change, Verb},
     user::current_user,
 };
-use crate::checklist::{definitions, is_way_back, prepare_command, problem::ChecklistProblem, settings::set_globally};
+use crate::checklist::{definitions, is_return, prepare_command, problem::ChecklistProblem, settings::set_globally};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
@@ -131,7 +131,7 @@ impl Objects {
         let Comparison { wanted, current, unmanaged: mut existing, obsolete, mut observed } =
             Box::pin(Comparison::read(&mut target, &stored, &sources, inventory, &baseline, adoption)).await?;
         // What only the former source has must not be left out of a later cutover.
-        observed.retain(|entry| entry.source.is_some() || !is_way_back(migration));
+        observed.retain(|entry| entry.source.is_some() || !is_return(migration));
         objects.missing = wanted;
         for creation in active(&sources, inventory, &in_target) {
             let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name))) else {

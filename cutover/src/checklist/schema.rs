@@ -22,7 +22,7 @@ use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
 
 use crate::{
     Inventory, InventoryTable, Migration, Result, TargetTable,
-    checklist::{dialects, is_way_back, problem::ChecklistProblem, script_command},
+    checklist::{dialects, is_return, problem::ChecklistProblem, script_command},
 };
 
 /// With more tables to repair, they share one finding, and the fix is the script.
@@ -198,7 +198,7 @@ impl<'a> Comparison<'a> {
         for (column, (from, to)) in shards.iter().flat_map(|it| it.table.collations(target)) {
             // A column that no longer ignores case is a difference, and blocks.
             let keeps_case = from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
-            if keeps_case && !has_same_rules(&from, &to) && !is_way_back(self.migration) {
+            if keeps_case && !has_same_rules(&from, &to) && !is_return(self.migration) {
                 let name = format!("{}.{}", table.name, quote_identifier(column));
                 self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
             }
@@ -213,7 +213,7 @@ impl<'a> Comparison<'a> {
             return Some(Vec::new());
         }
         let mut found = schema::differences(&self.shards(table, Translation::Computed)?, target);
-        if let Some(expected) = is_way_back(self.migration).then(|| self.of_round_trip(table, target)).flatten() {
+        if let Some(expected) = is_return(self.migration).then(|| self.of_round_trip(table, target)).flatten() {
             found.retain(|it| expected.iter().all(|other| other.text != it.text));
         }
         Some(found)

@@ -15,7 +15,7 @@ use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Inventory, Migration, Result,
-    checklist::{is_way_back, problem::ChecklistProblem},
+    checklist::{is_return, problem::ChecklistProblem},
 };
 
 /// Offsets are compared weekly for a year, because zones begin their daylight saving time in different weeks.
@@ -61,7 +61,7 @@ pub(crate) async fn review(
         collations,
         has_capitals: shards.any(|it| it.name.to_string().contains(char::is_uppercase)),
         is_merged: migration.sources.len() > 1,
-        is_way_back: is_way_back(migration),
+        is_return: is_return(migration),
     };
     let mut differences: Vec<SettingDifference> = Vec::new();
     let mut other_product = None;

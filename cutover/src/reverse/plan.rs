@@ -35,7 +35,7 @@ const DISCARD: &str = "A rollback will have only the method `discard`, which los
 
 /// The result of [`plan`].
 #[derive(Debug)]
-pub struct WayBack {
+pub struct RollbackPlan {
     pub item: Item,
     /// `None` if a finding rules it out, even an accepted one.
     pub task: Option<ReverseTask>,
@@ -54,7 +54,7 @@ pub async fn plan(
     inventory: &Inventory,
     irreversible: &[String],
     key: Option<&SecretKey>,
-) -> Result<WayBack> {
+) -> Result<RollbackPlan> {
     let mut way = Box::pin(plan_task(migration, inventory, irreversible, key)).await?;
     if way.task.is_some() && migration.options.reverse != Reverse::Never {
         return Ok(way);
@@ -75,8 +75,8 @@ async fn plan_task(
     inventory: &Inventory,
     irreversible: &[String],
     key: Option<&SecretKey>,
-) -> Result<WayBack> {
-    let refused = |problem: ReverseProblem| Ok(WayBack::refused(migration, vec![(problem, String::new())]));
+) -> Result<RollbackPlan> {
+    let refused = |problem: ReverseProblem| Ok(RollbackPlan::refused(migration, vec![(problem, String::new())]));
     let mut target = migration.connect_target().await?;
     if target.facts().is_tidb {
         return refused(ReverseProblem::TiDb);
@@ -98,7 +98,7 @@ async fn plan_task(
     if migration.options.reverse != Reverse::Never
         && let Some(obstacle) = readiness::of_engines(source, inventory)
     {
-        return Ok(WayBack::refused(migration, vec![obstacle]));
+        return Ok(RollbackPlan::refused(migration, vec![obstacle]));
     }
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
         Ok(task) => task,
@@ -122,9 +122,9 @@ async fn plan_task(
         }
     }
     if !obstacles.is_empty() {
-        return Ok(WayBack::refused(migration, obstacles));
+        return Ok(RollbackPlan::refused(migration, obstacles));
     }
-    Ok(WayBack { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
+    Ok(RollbackPlan { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
 }
 
 /// Why the task can never be rolled back by comparison. The item Rollback and the rollback itself both ask this.
@@ -190,7 +190,7 @@ pub async fn check_late_start(
     Failure::unless_empty(obstacles.into_iter().map(|it| finding(Severity::Fatal, it)).collect())
 }
 
-impl WayBack {
+impl RollbackPlan {
     /// The result if the cluster already has a task with the name of the reverse task.
     #[must_use]
     pub fn with_name_taken(self, migration: &Migration) -> Self {

@@ -75,7 +75,7 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
                 }
                 let plan = generate(*profile, number, seed, Setup { ground, ..*setup });
                 if plan.has_proxies && plan.round_trips.is_empty() {
-                    say("this target has no way back, so a run with proxies is left out");
+                    say("this target has no reverse replication, so a run with proxies is left out");
                 } else {
                     ends.push(play_one(request, plan, number, say).await?);
                 }

@@ -26,7 +26,7 @@ use crate::api;
 
 /// The names of the record's files that are no scripts.
 pub(super) const VALIDATION: &str = "validation";
-pub(super) const WAY_BACK: &str = "way-back";
+pub(super) const CHANGEFEED: &str = "way-back";
 const EVENTS: &str = "events";
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -59,7 +59,7 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
             Err(error) => warn!(task = %migration.task, %error, "the cutover has no validation report"),
         }
     }
-    run.store(WAY_BACK, &reverse::changefeed_advice(migration, point).unwrap_or_default()).await?;
+    run.store(CHANGEFEED, &reverse::changefeed_advice(migration, point).unwrap_or_default()).await?;
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
@@ -110,7 +110,7 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
     let is_going_back = || {
         let state = run.leading.cluster.local();
-        state.way_back(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+        state.later_opposite(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
             || run.record().is_some_and(|now| now.cutover.has_repair_begun)
     };
     let mut watch = None;

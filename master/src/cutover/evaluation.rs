@@ -111,7 +111,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let mut review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
     let key = status.context.secret_key.as_ref();
-    let mut way_back = if compares {
+    let mut rollback_plan = if compares {
         // The repair knows how the two sides differed at the cutover, so only its verdict on the tables counts.
         review.items.retain(|item| item.topic != Topic::Schema);
         review.scripts.retain(|(name, _)| name != "schema");
@@ -121,7 +121,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
             Vec::new(),
         ));
         comparison::add_triggers(&state, migration, &mut review.programs)?;
-        reverse::WayBack {
+        reverse::RollbackPlan {
             item: Item::new(Topic::Rollback, "No task replicates after this rollback.", Vec::new()),
             task: None,
         }
@@ -130,9 +130,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?
     };
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
-        way_back = way_back.with_name_taken(migration);
+        rollback_plan = rollback_plan.with_name_taken(migration);
     }
-    let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
+    let starts_reverse = rollback_plan.task.is_some() && migration.options.reverse != Reverse::Never;
     migration.say("the list of accounts and sessions that write");
     let survey = Box::pin(write_block::survey(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
@@ -148,7 +148,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
     let others: Vec<_> = others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
     let readers = Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
-    let mut items = [vec![data.item, statements, writers, readers, way_back.item], review.items].concat();
+    let mut items = [vec![data.item, statements, writers, readers, rollback_plan.item], review.items].concat();
     items.extend(
         Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &review.update, &proxies)).await?,
     );
@@ -165,7 +165,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
             blocks: survey.blocks,
             target_restrictions,
             running: running.map(|it| it.id.source.clone()).collect(),
-            reverse: way_back.task,
+            reverse: rollback_plan.task,
         },
         programs: review.programs,
         update: review.update,

@@ -40,7 +40,7 @@ use super::{
     evaluation::{LocalStatus, comparison::Comparison, data, evaluate, naming_blockers},
     primaries,
     problem::DriverProblem,
-    run, status, way_back,
+    revocable, run, status,
 };
 use crate::{
     api::{ApiError, StateView},
@@ -195,7 +195,7 @@ pub(crate) async fn follow(
         record = find(&leading.cluster.local(), &request.task)?;
     }
     if let Some(forward) = leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files) {
-        Box::pin(way_back::probe_target(context, forward)).await;
+        Box::pin(revocable::probe_target(context, forward)).await;
     }
     let mut response = answer(context, leading, &request.task)?;
     if request.with_files {
@@ -241,7 +241,7 @@ pub(crate) async fn operate(
         CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
         CutoverOp::ContinueCutover => Event::Continue,
         CutoverOp::AddReverse => {
-            Box::pin(way_back::check_reverse(context, leading, record)).await.map_err(failed)?;
+            Box::pin(revocable::check_reverse(context, leading, record)).await.map_err(failed)?;
             Event::AddReverse
         }
         CutoverOp::CommandSucceeded => Event::CommandSucceeded(command()?),
@@ -254,7 +254,7 @@ pub(crate) async fn operate(
                 return Err(refused(EventRefusal::Unsettled));
             }
             if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), record) {
-                return Err(refused(EventRefusal::WayBackExists));
+                return Err(refused(EventRefusal::ReverseTaskExists));
             }
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;

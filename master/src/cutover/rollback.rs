@@ -23,7 +23,7 @@ use super::{
     evaluation::{LocalStatus, comparison, shared_locks},
     problem::DriverProblem,
     requests::{self, Move, bad, failed},
-    run, way_back,
+    revocable, run,
 };
 use crate::{api::ApiError, context::Context, leader::fence::config_of, leader_state::LeaderState};
 
@@ -115,7 +115,7 @@ impl Plan {
         let Some(record) = state.revocable_cutover(last.subject()).cloned() else {
             return Err(failed(DriverProblem::NotCutOver { task: task.to_owned() }.into()));
         };
-        let (cutover, migration) = (&record.cutover, way_back::migration(context, &record).map_err(failed)?);
+        let (cutover, migration) = (&record.cutover, revocable::migration(context, &record).map_err(failed)?);
         // Every method lifts the cutover's write block.
         Box::pin(shared_locks(context, state, &record)).await.and_then(Failure::unless_empty).map_err(failed)?;
 

@@ -13,7 +13,7 @@ pub(crate) fn trouble(state: &State, record: &CutoverRecord, statuses: &Statuses
     let cutover = &record.cutover;
     let has_started =
         cutover.is_committed() && cutover.has_entered(Step::Reverse) && cutover.step != Some(Step::Reverse);
-    let is_rolling_back = state.way_back(record).is_some_and(|back| back.is_committed() || !back.is_settled());
+    let is_rolling_back = state.later_opposite(record).is_some_and(|back| back.is_committed() || !back.is_settled());
     if !has_started || is_rolling_back || cutover.is_rollback() {
         return None;
     }

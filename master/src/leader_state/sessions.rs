@@ -482,7 +482,7 @@ mod tests {
         sessions.note_handing_over(SESSION);
         assert!(is_unpaced());
         sessions.heard(&stream, Millis(1_300), false);
-        assert_eq!(health(&sessions, 1_400), Health::Draining, "there is no way back");
+        assert_eq!(health(&sessions, 1_400), Health::Draining, "a session never stops draining");
     }
 
     #[test]

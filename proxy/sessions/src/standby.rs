@@ -43,7 +43,7 @@ pub(crate) struct StandbyConnection {
     pub(crate) socket: Socket,
     pub(crate) id: u32,
     pub(crate) state: dm_proxy_protocol::Standby,
-    /// The session has come from it. The write block may allow no new login there, so it is kept for the way back.
+    /// The session has come from it. The write block may allow no new login there, so it is kept for a rollback.
     pub(crate) is_former: bool,
     pub(crate) answered_at: Instant,
 }

@@ -57,7 +57,7 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     ensure!(open.query_drop("COMMIT").await.is_err() && shop.login("app", None).await.is_err());
     shop.source.execute(&[INCREMENT]).await?;
 
-    // On the way back, this server is the target.
+    // In a rollback, this server is the target.
     let (back, _) = migration("dm", shop.target, shop.source, Options::default())?;
     let (inherited, findings) =
         ok(sendable(write_block::survey_target(&back, attempt.block().restrictions.clone())).await)?;

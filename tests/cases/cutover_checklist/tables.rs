@@ -30,7 +30,7 @@ pub(crate) async fn what_a_table_has_lost_is_repaired(shop: &Shop<'_>) -> Result
 }
 
 /// The source must be a MariaDB.
-pub(crate) async fn the_way_back_expects_the_original_tables(shop: &Shop<'_>) -> Result<()> {
+pub(crate) async fn a_rollback_expects_the_original_tables(shop: &Shop<'_>) -> Result<()> {
     shop.source.execute(&["CREATE TABLE shop.device (id UUID PRIMARY KEY)"]).await?;
     shop.target.execute(&["CREATE TABLE moved.device (id CHAR(36) PRIMARY KEY)"]).await?;
     shop.expect(Topic::Schema, &[]).await?;

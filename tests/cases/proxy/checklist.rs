@@ -43,7 +43,7 @@ async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked(
         ("rollback shop --block server", &shop.target, &shop.source),
     ] {
         let direct = || Conn::new(from.opts_as("app", PASSWORD));
-        // On the way back, this one cannot log in to the other side before the commit point.
+        // In a rollback, this one cannot log in to the other side before the commit point.
         let (mut newcomer, mut bypasser) = (connect(&proxy).await?, direct().await?);
         bypasser.query_drop(format!("{WRITE}; BEGIN; {WRITE}")).await?;
         let report = shop.move_application(arguments).await?;

@@ -64,7 +64,7 @@ pub(super) struct Progress {
     is_copying: bool,
     was_in_sync: bool,
     /// The application has moved, and the task keeps the former source current.
-    is_way_back: bool,
+    is_reverse_task: bool,
     validated: Validated,
 }
 
@@ -102,8 +102,8 @@ impl Progress {
     }
 
     /// For the reverse task, whose cutover must not look like the next step.
-    pub(super) fn of_way_back(task: &str, dmctl: String) -> Self {
-        Self { is_way_back: true, ..Self::new(task, dmctl, Start::Resume) }
+    pub(super) fn of_reverse_task(task: &str, dmctl: String) -> Self {
+        Self { is_reverse_task: true, ..Self::new(task, dmctl, Start::Resume) }
     }
 
     /// `elapsed` counts from the start or resumption of the task.
@@ -169,7 +169,7 @@ impl Progress {
                 Some(_) => format!("{mirror}    # with the proxy below; without it:\n{check}"),
                 None => check,
             };
-            let text = if self.is_way_back {
+            let text = if self.is_reverse_task {
                 "the former source has the target's changes".to_owned()
             } else {
                 format!(

@@ -83,7 +83,7 @@ impl MigrationRun {
                         progress = if name == self.migration.name {
                             Progress::new(&name, dmctl.clone(), Start::Resume)
                         } else {
-                            Progress::of_way_back(&name, dmctl.clone())
+                            Progress::of_reverse_task(&name, dmctl.clone())
                         };
                         continue;
                     }

@@ -61,7 +61,7 @@ pub struct Request<'a> {
     /// The quoted definers of the migrated views and stored programs.
     pub definers: &'a BTreeSet<String>,
     /// The target is the application's former server, so it has the originals of the accounts that DM has created.
-    pub is_rollback: bool,
+    pub is_return: bool,
     /// `--adopt`: DM may change the target's accounts that it has not created.
     pub adopts: bool,
     /// The quoted accounts whose password DM has just verified and set.

@@ -48,7 +48,7 @@ struct Case {
     target: Catalog,
     own_locks: Vec<plan::Account>,
     strangers: Vec<String>,
-    is_rollback: bool,
+    is_return: bool,
     adopts: bool,
     /// The databases that are routed to `my_shop`.
     databases: &'static [&'static str],
@@ -61,7 +61,7 @@ impl Case {
             target,
             own_locks: Vec::new(),
             strangers: Vec::new(),
-            is_rollback: false,
+            is_return: false,
             adopts: false,
             databases: &["shop"],
         }
@@ -82,16 +82,10 @@ impl Case {
             refused: BTreeSet::new(),
             own_locks: &self.own_locks,
         };
-        let (nobody, Self { is_rollback, adopts, .. }) = (&BTreeSet::new(), self);
-        let task = if *is_rollback { "shop-back" } else { "shop" };
-        let request = Request {
-            task,
-            named: &[],
-            definers: nobody,
-            is_rollback: *is_rollback,
-            adopts: *adopts,
-            verified: nobody,
-        };
+        let (nobody, Self { is_return, adopts, .. }) = (&BTreeSet::new(), self);
+        let task = if *is_return { "shop-back" } else { "shop" };
+        let request =
+            Request { task, named: &[], definers: nobody, is_return: *is_return, adopts: *adopts, verified: nobody };
         let source =
             Origin { catalog: self.source.clone(), routes: &routes, own_locks: &[], strangers: &self.strangers };
         Plan::new(&[source], &target, request)
@@ -237,7 +231,7 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
     let case = |grants: &[&str]| {
         let original = account("app", &format!("{NATIVE} ACCOUNT LOCK"), &["SELECT ON *.*"]);
         let own_locks = vec![plan::Account { user: "app".into(), host: "%".into() }];
-        Case { own_locks, is_rollback: true, ..Case::new(mysql(&[marked(app(grants), &[])]), mysql(&[original])) }
+        Case { own_locks, is_return: true, ..Case::new(mysql(&[marked(app(grants), &[])]), mysql(&[original])) }
     };
     assert!(case(&["SELECT ON `shop`.*"]).faults().is_empty());
     let extended = case(&["SELECT, INSERT ON `shop`.*"]);
@@ -249,8 +243,7 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
 fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
     let monitor = |grant| mysql(&[account("monitor", NATIVE, &[grant])]);
     let strangers = Case::new(mysql(&[]), monitor("SELECT ON *.*")).plan().strangers;
-    let back =
-        |grant| Case { strangers: strangers.clone(), is_rollback: true, ..Case::new(monitor(grant), mysql(&[])) };
+    let back = |grant| Case { strangers: strangers.clone(), is_return: true, ..Case::new(monitor(grant), mysql(&[])) };
     assert!(back("SELECT ON *.*").faults().is_empty());
     assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Differs"]);
     assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Differs"]);

@@ -64,7 +64,7 @@ pub struct Attempt {
     pub has_recovered: bool,
 }
 
-/// One cutover of the task with a way back.
+/// One cutover of the task that has reverse replication.
 #[derive(Debug, Clone)]
 pub struct Move {
     pub strike: Option<Strike>,

@@ -1,4 +1,4 @@
-//! The shop: an application with one source and no routes, so that its cutover has a way back.
+//! The shop: an application with one source and no routes, so that its cutover starts reverse replication.
 //!
 //! A trigger copies each row of `orders` to `audit`. That table has a generated key, so a trigger that fires twice leaves
 //! two rows, and a counter that is behind refuses writes.

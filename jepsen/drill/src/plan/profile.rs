@@ -77,7 +77,7 @@ impl Profile {
         (0..).zip(all).filter(|(idx, _)| self == Self::Soak || *idx == n % 4).map(|(_, fault)| fault).collect()
     }
 
-    /// The faults that hit the cutovers of the task with a way back in run number `n`.
+    /// The faults that hit the cutovers of the task that has reverse replication in run number `n`.
     pub fn round_trips(self, n: u64, seed: u64) -> Vec<Strike> {
         use Moment::{AfterCommit, BeforeCommit};
         if self.has_proxies(n) {

@@ -30,8 +30,9 @@ use crate::{
     context::Context,
     cutover::{
         problem::DriverProblem,
+        revocable,
         run::{self, Run},
-        session, way_back,
+        session,
     },
     jobs::Reconciler,
     leader::fence::{Foreign, remove_meta},
@@ -53,7 +54,7 @@ pub(in crate::cutover) async fn obstacle(context: &Context, forward: &Migration)
 
 /// The only subtask of the rollback's record: the target of `record` as a source.
 pub(in crate::cutover) async fn swapped_files(context: &Context, record: &CutoverRecord) -> Result<SubtaskFiles> {
-    let forward = way_back::migration(context, record)?;
+    let forward = revocable::migration(context, record)?;
     let task = Box::pin(reverse::swap_sides(&forward, context.secret_key.as_ref())).await??;
     Ok(SubtaskFiles {
         source: task.source_id,

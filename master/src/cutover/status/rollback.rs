@@ -5,7 +5,7 @@ use dm_model::shell_word;
 use dm_proto::pb::{self, CutoverOp};
 use dm_state::record::CutoverRecord;
 
-use crate::cutover::completion::WAY_BACK;
+use crate::cutover::completion::CHANGEFEED;
 
 /// The summary if the target is dead. The usual one would direct the application to it.
 pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Option<String> {
@@ -43,7 +43,7 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
             advise("To retire the former source:", format!("dmctl stop-task {}", shell_word(&status.reverse_task)));
         } else if can_add_reverse {
             advise("To keep the former source current, for as long as the target has its binlog:", add_reverse);
-        } else if let Some(changefeed) = cutover.files.get(WAY_BACK) {
+        } else if let Some(changefeed) = cutover.files.get(CHANGEFEED) {
             advise(changefeed, String::new());
         }
     } else if cutover.is_rollback() && cutover.stage() == Stage::Done && !status.superseded {

@@ -80,14 +80,14 @@ impl State {
     }
 
     /// The cutover in the other direction, if it began after this one.
-    pub fn way_back(&self, record: &CutoverRecord) -> Option<&Cutover> {
+    pub fn later_opposite(&self, record: &CutoverRecord) -> Option<&Cutover> {
         Some(&self.cutover(&record.opposite)?.cutover).filter(|back| back.id > record.cutover.id)
     }
 
     /// The cutover that has moved the application to the task's target, unless the application has moved back since.
     pub fn cutover_in_force(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
         self.cutover(task)
-            .filter(|it| it.cutover.is_committed() && !self.way_back(it).is_some_and(Cutover::is_committed))
+            .filter(|it| it.cutover.is_committed() && !self.later_opposite(it).is_some_and(Cutover::is_committed))
     }
 }
 
@@ -146,7 +146,7 @@ impl Transition for AdvanceCutover {
         let mut displaced = None;
         if let Some(back) = change
             .state
-            .way_back(record)
+            .later_opposite(record)
             .filter(|_| matches!(event, Event::Undo(_) | Event::Discard(_) | Event::AddReverse))
         {
             if back.is_committed() {

@@ -128,7 +128,7 @@ fn only_one_direction_changes_the_servers() {
 }
 
 #[test]
-fn falling_back_ends_a_way_back_whose_undo_waits_for_the_dead_target() {
+fn a_discard_ends_a_rollback_whose_undo_waits_for_the_dead_target() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
     world.finish(1);

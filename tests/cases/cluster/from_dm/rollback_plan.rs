@@ -33,7 +33,7 @@ async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
 
 /// The copy alone is enough to go on. Neither server has the table definition of the next rows any more.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_and_here_again() -> Result<()> {
+async fn to_the_original_dm_and_here_again() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "back").await?, bench.dmctl());
     bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id", "CREATE TABLE back.gone (id INT)"]).await?;
@@ -150,7 +150,7 @@ async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
 
 /// DM would not read the rows of a prepared XA transaction again, nor the ALTER of a ghost table.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_with_changes_that_wait() -> Result<()> {
+async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     start(bench, "waits").await?;
     let position = "SELECT binlog_pos FROM dm_meta.waits_syncer_checkpoint WHERE is_global";

@@ -11,7 +11,7 @@ pub(super) async fn check_all(servers: &Servers) -> Result<()> {
     frozen_target_harms_no_client(servers).await?;
     missing_account_is_named(servers).await?;
     lost_connections_are_replaced(servers).await?;
-    way_back_passes_the_write_block(servers).await
+    a_move_back_passes_the_write_block(servers).await
 }
 
 async fn frozen_target_harms_no_client(servers: &Servers) -> Result<()> {
@@ -65,7 +65,7 @@ async fn lost_connections_are_replaced(servers: &Servers) -> Result<()> {
     Ok(())
 }
 
-async fn way_back_passes_the_write_block(servers: &Servers) -> Result<()> {
+async fn a_move_back_passes_the_write_block(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut conns = vec![Conn::new(proxy.opts(tls("app"))).await?];
     proxy.move_to(Side::Target).await?;

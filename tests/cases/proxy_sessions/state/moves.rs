@@ -13,7 +13,7 @@ pub(super) fn check_all(ports: [u16; 2]) -> Result<()> {
     what_is_lost_gives_an_error(ports)
 }
 
-/// Only the source has the `init_connect` that `programs` describes. The way back uses a connection that was reset.
+/// Only the source has the `init_connect` that `programs` describes. The move back uses a connection that was reset.
 pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -> Result<()> {
     /// Node's mysql2 sets it by default.
     const IGNORE_SPACE: u32 = 1 << 8;

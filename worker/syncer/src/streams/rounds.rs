@@ -248,7 +248,7 @@ pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
 /// Starts a round for the unfinished tables of one stream, if one is due.
 pub(super) fn start_next(streams: &mut Streams) {
     let rounds = &streams.rounds;
-    // The main stream stays open for a while if tables are on their way back to it.
+    // The main stream stays open for a while if tables are returning to it.
     let is_awaited = rounds.is_first_copy
         && rounds.due_at.elapsed() < streams.ownership.config.dump.max_view_age.max(GRACE)
         && StreamId::CATCH_UP.iter().any(|it| streams.running.get(*it).is_some());

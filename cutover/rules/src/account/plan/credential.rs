@@ -43,7 +43,7 @@ pub(super) struct Credential<'a> {
 impl Credential<'_> {
     /// The marks in the target, and in a rollback those of the copy that the application uses now.
     pub(super) fn marks(&self) -> Vec<Mark> {
-        let holders = self.existing.into_iter().chain(self.request.is_rollback.then_some(self.wanted.account));
+        let holders = self.existing.into_iter().chain(self.request.is_return.then_some(self.wanted.account));
         holders.flat_map(|account| Mark::of(account, self.request.task)).collect()
     }
 

@@ -229,7 +229,7 @@ impl<'a> Planner<'a> {
         if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
             gained.retain(|privilege| privilege.ends_with(" ON *.*"));
         }
-        (!gained.is_empty() && !self.request.is_rollback)
+        (!gained.is_empty() && !self.request.is_return)
             .then(|| format!("only there it has {}", Vec::from_iter(gained).join(", ")))
     }
 
@@ -262,7 +262,7 @@ impl<'a> Planner<'a> {
         if wanted.logs_in && !own.tls.is_empty() && !self.target.has_tls {
             faults.push(Fault::NeedsTls);
         }
-        if wanted.logs_in && self.target.is_remote && !self.request.is_rollback && self.writes_only_locally(wanted) {
+        if wanted.logs_in && self.target.is_remote && !self.request.is_return && self.writes_only_locally(wanted) {
             faults.push(Fault::OnlyLocal);
         }
         let on_columns = wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));

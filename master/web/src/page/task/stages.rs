@@ -59,7 +59,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     } else {
         (Step::Pending, "Not ready".into())
     };
-    let way_back = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
+    let rollback = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
     let optional = || (Step::Pending, "Optional".to_owned());
     let is_prepared = past.commands.iter().any(is_applied_preparation);
     let prepare = if is_prepared { (Step::Done, "Applied".into()) } else { optional() };
@@ -73,7 +73,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         moves_forward.then_some(("Prepare", prepare)),
         (moves_forward && !setup.merges_shards).then_some(("Mirror", mirror)),
         setup.replicates.then_some(("Cutover", cutover)),
-        (setup.replicates && !setup.merges_shards).then_some(("Rollback", way_back)),
+        (setup.replicates && !setup.merges_shards).then_some(("Rollback", rollback)),
     ];
     ui::steps(&stages.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect::<Vec<_>>())
 }
