@@ -39,10 +39,8 @@ impl Template {
     /// The body for an event. `time` is the event's time in RFC 3339.
     pub fn render(&self, timeline: &Timeline, event: &Event, time: &str) -> String {
         let task = timeline.task().as_str();
-        let is_good_news = matches!(
-            event.kind,
-            EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::ReadyForCutover
-        );
+        let is_good_news =
+            matches!(event.kind, EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::InSync);
         let action = if is_good_news { "resolve" } else { "trigger" };
         let (text, id) = (chat_text(task, event), timeline.id_of(event));
         let values: [&str; PLACEHOLDERS.len()] = [&text, &id, event.kind.as_str(), task, time, action];
@@ -67,7 +65,7 @@ fn chat_text(task: &str, event: &Event) -> String {
         (EventKind::Stopped, "query-status"),
         (EventKind::TableSuspended, "query-status"),
         (EventKind::Differences, "validation status"),
-        (EventKind::ReadyForCutover, "cutover --dry-run"),
+        (EventKind::InSync, "cutover --dry-run"),
     ];
     let command = commands.iter().find(|(kind, _)| *kind == event.kind);
     let next = command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_word(task))).unwrap_or_default();

@@ -37,7 +37,7 @@ pub struct Timeline {
     sources: BTreeMap<SourceId, SourceMark>,
     /// The last of `Started`, `Stopped`, `Paused`, `Resumed`, `Finished` and `Removed`.
     condition: EventKind,
-    /// Which of `TableSuspended`, `Differences` and `ReadyForCutover` were announced and still hold.
+    /// Which of `TableSuspended`, `Differences` and `InSync` were announced and still hold.
     raised: Vec<EventKind>,
 }
 
@@ -168,11 +168,10 @@ impl Timeline {
         let is_validated = subtasks.iter().all(|it| it.validation == ValidationState::Valid);
         let proof =
             if is_validated { "validation has found no difference" } else { "the cutover will compare the rows" };
-        let text = is_ready.then(|| format!("Task {task} is ready for cutover: it has caught up, and {proof}."));
-        // Readiness is announced again only after bad news, not after every peak of the lag.
-        let is_over =
-            self.condition == EventKind::Stopped || self.raised.iter().any(|it| *it != EventKind::ReadyForCutover);
-        self.latch(EventKind::ReadyForCutover, text, is_over, now);
+        let text = is_ready.then(|| format!("Task {task} is in sync: it has caught up, and {proof}."));
+        // This is announced again only after bad news, not after every peak of the lag.
+        let is_over = self.condition == EventKind::Stopped || self.raised.iter().any(|it| *it != EventKind::InSync);
+        self.latch(EventKind::InSync, text, is_over, now);
     }
 
     /// Records a finding once, and again only after it was over.

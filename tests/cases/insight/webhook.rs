@@ -34,7 +34,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     let receiver = Receiver::start().await?;
     let settings = format!("url = 'https://127.0.0.1:{}/{SECRET}?a=1'\n{}", receiver.port, receiver.ssl_ca);
     let mut migration = start(Options::default(), &settings).await?;
-    let ready = receiver.wait_for("ready-for-cutover", 200).await?;
+    let ready = receiver.wait_for("in-sync", 200).await?;
     ensure!(ready.head.starts_with(&format!("POST /{SECRET}?a=1 ")), "{ready:?}");
     migration.repeat(100, "INSERT INTO shop.orders (n) VALUES (1)").await?;
     migration
@@ -81,7 +81,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     migration.dmctl(&["stop-task", "shop"]).await?;
     receiver.wait_for("removed", 200).await?;
     let events = receiver.events(200);
-    ensure!(events == ["ready-for-cutover", "differences", "stopped", "resumed", "removed"], "{events:?}");
+    ensure!(events == ["in-sync", "differences", "stopped", "resumed", "removed"], "{events:?}");
     ensure!(migration.cluster.log_lines_with(SECRET).is_empty());
     Ok(())
 }

@@ -16,7 +16,7 @@ pub struct WebhookConfig {
     /// `event`, `task` and `time`.
     pub template: Option<String>,
     /// The events to send, out of `stopped`, `paused`, `resumed`, `finished`, `removed`, `table-suspended`,
-    /// `differences` and `ready-for-cutover`. Default: all.
+    /// `differences` and `in-sync`. Default: all.
     pub events: Option<Vec<String>>,
     /// A PEM file with the certificate authorities to trust. Default: Mozilla's root certificates.
     pub ssl_ca: Option<String>,

@@ -32,7 +32,9 @@ pub enum EventKind {
     Removed,
     TableSuspended,
     Differences,
-    ReadyForCutover,
+    /// The task has caught up, and validation has no objection. Only the cutover's checklist can say more.
+    #[serde(rename = "ReadyForCutover")]
+    InSync,
     /// The target got something other than what a DDL of the source says.
     Translation,
 }
@@ -47,7 +49,7 @@ impl EventKind {
         Self::Removed,
         Self::TableSuspended,
         Self::Differences,
-        Self::ReadyForCutover,
+        Self::InSync,
     ];
 
     const OF_SOURCE: [Self; 6] =
@@ -74,7 +76,7 @@ impl EventKind {
             Self::Removed => "removed",
             Self::TableSuspended => "table-suspended",
             Self::Differences => "differences",
-            Self::ReadyForCutover => "ready-for-cutover",
+            Self::InSync => "in-sync",
         }
     }
 }

@@ -98,7 +98,7 @@ impl Observation {
         }
     }
 
-    /// Why the subtask is not ready for cutover. Validation need not be on, because the cutover starts it.
+    /// Why the subtask is not in sync. Validation need not be on, because the cutover starts it.
     pub fn missing_for_cutover(&self) -> Option<&'static str> {
         match (&self.health, self.validation) {
             (_, ValidationState::Different) => Some("validation has found differences"),

@@ -46,15 +46,15 @@ fn a_new_leader_repeats_no_event() {
     let different = Observation { validation: ValidationState::Different, ..running() };
     let suspended = Observation { suspended_table: Some("t".into()), has_detached_tables: true, ..running() };
     for (seen, expected) in [
-        (failed(false), "error stopped resumed ready-for-cutover"),
-        (behind(Health::Unassigned), "error stopped resumed ready-for-cutover"),
+        (failed(false), "error stopped resumed in-sync"),
+        (behind(Health::Unassigned), "error stopped resumed in-sync"),
         (behind(Health::Paused), "paused resumed"),
-        (different, "differences ready-for-cutover"),
-        (suspended, "table-suspended ready-for-cutover"),
+        (different, "differences in-sync"),
+        (suspended, "table-suspended in-sync"),
         (behind(Health::Running), ""),
     ] {
         let timeline = play(&[(60, running()), (60, seen.clone()), (60, seen), (60, running()), (60, running())]);
-        assert_eq!(kinds(&timeline), format!("started ready-for-cutover {expected}").trim_end());
+        assert_eq!(kinds(&timeline), format!("started in-sync {expected}").trim_end());
     }
 }
 

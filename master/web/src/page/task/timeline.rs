@@ -29,9 +29,7 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
         let tone = match it.kind() {
             Some(EventKind::Error | EventKind::Stopped | EventKind::Differences) => Tone::Bad,
             Some(EventKind::Failover | EventKind::Translation | EventKind::TableSuspended) => Tone::Warn,
-            Some(EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::ReadyForCutover) => {
-                Tone::Good
-            }
+            Some(EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::InSync) => Tone::Good,
             Some(EventKind::Ddl) => Tone::Busy,
             Some(EventKind::Started | EventKind::Paused | EventKind::Removed) | None => Tone::Neutral,
         };
