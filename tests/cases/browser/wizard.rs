@@ -128,7 +128,12 @@ async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_c
     page.follow(NEXT).await?;
     page.text("[value=start]").await?;
     ensure!(page.all("[data-finding] [data-code]", "textContent").await?.concat().contains("CREATE USER"));
+    let warnings = page.all("[data-finding=Warning]", "textContent").await?;
+    ensure!(warnings.is_empty(), "{warnings:?}");
+    ensure!(page.all("[data-route]", "id").await?.is_empty());
     page.audit("wizard-grants").await?;
+    page.follow("[data-unchanged='1'] a").await?;
+    assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop_01.orders"]);
     page.follow("[value=start]").await?;
     it.until_rows("shop_01.orders", 250).await?;
     it.sources[0].execute(&["INSERT INTO shop_01.orders VALUES (1, 1, 'new')"]).await?;
@@ -179,8 +184,8 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
         "CREATE TABLE shop.orders_10 LIKE shop.orders_9",
         "CREATE TABLE shop.log (id INT UNIQUE)",
         "INSERT INTO shop.orders_9 VALUES (1)",
-        "CREATE USER app IDENTIFIED BY 's3cret' REQUIRE SSL",
-        "GRANT ALL ON *.* TO app",
+        "CREATE USER migrator IDENTIFIED BY 's3cret' REQUIRE SSL",
+        "GRANT ALL ON *.* TO migrator",
     ];
     it.sources[0].execute_as_root(&statements).await?;
     let page = &it.page;
@@ -207,11 +212,14 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
 }
 
 async fn create_user(server: &Server, privileges: &str) -> Result<()> {
-    server.execute_as_root(&[format!("GRANT {privileges} ON *.* TO app@'%' IDENTIFIED BY '{PASSWORD}'").as_str()]).await
+    server
+        .execute_as_root(&[format!("GRANT {privileges} ON *.* TO migrator@'%' IDENTIFIED BY '{PASSWORD}'").as_str()])
+        .await
 }
 
 async fn enter(page: &Page, role: &str, server: &Server, password: &str) -> Result<()> {
-    page.fill(&format!("{role}-address"), &[format!("127.0.0.1:{}", server.port()).as_str(), "app", password]).await
+    page.fill(&format!("{role}-address"), &[format!("127.0.0.1:{}", server.port()).as_str(), "migrator", password])
+        .await
 }
 
 /// Completes the first step with the first source, and only the privileges that the page names.
@@ -219,7 +227,8 @@ async fn connect(it: &Fixture) -> Result<()> {
     it.page.open("new").await?;
     for (role, server) in [("source1", &it.sources[0]), ("target", &it.target)] {
         create_user(server, "USAGE").await?;
-        let grant = it.page.text(&format!("#{role} [data-grants] [data-code]")).await?.replace("'dm'", "app");
+        let blocks = format!("#{role} [data-grants] :is(.stack, [data-product=MariaDB]) > .code [data-code]");
+        let grant = it.page.all(&blocks, "textContent").await?.join("\n").replace("'dm'", "migrator");
         for database in ["shop_01", "archive"] {
             server.execute_as_root(&Vec::from_iter(grant.replace("mydb", database).lines())).await?;
         }

@@ -95,12 +95,9 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
         Ok((files, grants)) => {
             let found =
                 Box::pin(check(context, &files)).await.unwrap_or_else(|error| vec![Finding::parse(&error.text())]);
-            let text = "the copy can start, but later steps such as the cutover need more privileges";
-            let later = (!grants.is_empty()).then(|| Finding {
-                severity: Severity::Warning,
-                fix: grants,
-                ..Finding::parse(text)
-            });
+            let text = "later steps, such as the cutover, need more privileges. You can grant them after the start";
+            let later =
+                (!grants.is_empty()).then(|| Finding { severity: Severity::Note, fix: grants, ..Finding::parse(text) });
             found.into_iter().chain(later).collect()
         }
         Err(error) => vec![error.into()],

@@ -17,7 +17,7 @@ use crate::{
 
 /// Bounds the connections that one form opens.
 const MAX_SOURCES: usize = 64;
-/// Before a login, the server is not known. Every product accepts the statements for this one. The review is exact.
+/// Before a login, the server is not known. The statements that every product accepts are written for this one.
 const ASSUMED: Platform = Platform::new(Product::MySql, (8, 4, 0));
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
@@ -112,8 +112,13 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             }
             details open[idx == 0 || idx == n_sources] data-grants {
                 summary { "Privileges" }
-                (ui::code(&if idx == n_sources { target_grants() } else { source_grants() }))
-                small { @if idx == n_sources { "Repeat the last line for each database that DM will write. " } "Enough to copy and replicate. The review prints what your account still lacks, also for the cutover." }
+                div.stack {
+                    @if idx == n_sources { (target_grants()) } @else { (source_grants()) }
+                    small {
+                        "Repeat the line with " code { "mydb" } " for each migrated database. These privileges suffice to copy and replicate. "
+                        "The review lists those that the cutover needs."
+                    }
+                }
             }
             (tls(&id, login))
         }
@@ -121,15 +126,32 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
     ui::card(&id, &title, tools, body)
 }
 
-fn source_grants() -> String {
+fn source_grants() -> Markup {
     let duties = [Duty::to_copy(ASSUMED).as_slice(), Duty::REPLICATE].concat();
-    Grants::none(ASSUMED).statements_for(&duties, &Databases::all()).join("\n")
+    let mut lines = Grants::none(ASSUMED).statements_for(&duties, &Databases::all());
+    let listing = [Duty::ReadTriggers, Duty::ReadEvents];
+    lines.extend(Grants::none(ASSUMED).statements_for(&listing, &Databases::named(["mydb"])));
+    html! {
+        (ui::code(&lines.join("\n")))
+        (product_grants("MySQL 8.0 and later", ASSUMED, &[Duty::ListPreparedXa]))
+        (product_grants("MariaDB", Platform::new(Product::MariaDb, (10, 11, 0)), &[Duty::ReleaseTables]))
+    }
 }
 
 /// Writing to `*.*` would include the grant tables.
-fn target_grants() -> String {
+fn target_grants() -> Markup {
     let databases = Databases::named(["mydb"]).with_meta_schema(META_SCHEMA);
-    Grants::none(ASSUMED).statements_for(Duty::APPLY, &databases).join("\n")
+    let duties = [Duty::APPLY, &[Duty::TryTables]].concat();
+    html! {
+        (ui::code(&Grants::none(ASSUMED).statements_for(&duties, &databases).join("\n")))
+        (product_grants("TiDB", Platform::new(Product::TiDb, (8, 5, 0)), &[Duty::FollowDdlJobs, Duty::ListDdlBlockers]))
+    }
+}
+
+/// The statements that only one product needs, and that the others would refuse.
+fn product_grants(product: &str, platform: Platform, duties: &[Duty]) -> Markup {
+    let lines = Grants::none(platform).statements_for(duties, &Databases::default());
+    html! { div data-product=(product) { small { "On " (product) ", also:" } (ui::code(&lines.join("\n"))) } }
 }
 
 fn tls(id: &str, login: &Login) -> Markup {

@@ -37,7 +37,7 @@ pub struct Review {
     routes: Vec<(String, Vec<String>)>,
 }
 
-/// An error prevents the start, and a note needs no action. The worst sorts first.
+/// An error prevents the start, and a note needs no action before it. The worst sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Error,
@@ -169,7 +169,10 @@ impl Review {
 
     fn routes(&self, url: &Url) -> Markup {
         let listing = Listing::new(url);
-        let mut shown: Vec<_> = self.routes.iter().collect();
+        // Tables that keep their names would push the Start button off the screen.
+        let is_unfolded = url.params.has("q") || url.params.has("show");
+        let (unchanged, mut shown): (Vec<_>, Vec<_>) =
+            self.routes.iter().partition(|(target, tables)| !is_unfolded && tables.len() == 1 && tables[0] == *target);
         shown.retain(|(target, tables)| listing.matches(tables.iter().chain([target]).map(String::as_str)));
         shown.sort_by_key(|(_, tables)| tables.len() == 1);
         let table = html! {
@@ -188,7 +191,16 @@ impl Review {
             }
             (listing.pager(shown.len()))
         };
-        ui::card("routes", "What goes where", listing.search("Search tables"), table)
+        let body = html! {
+            @if !shown.is_empty() || unchanged.is_empty() { (table) }
+            @if !unchanged.is_empty() {
+                p.pad data-unchanged=(unchanged.len()) {
+                    "The target uses the source's name for " (plural(unchanged.len(), "table")) ". "
+                    a href=(listing.link("show", "all")) { "List all tables" }
+                }
+            }
+        };
+        ui::card("routes", "What goes where", listing.search("Search tables"), body)
     }
 }
 
