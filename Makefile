@@ -239,7 +239,7 @@ SCREENSHOTS := overview-light-1280 task-dark-1600 error-light-1280 shards-light-
 ## Develop: Retake the manual's screenshots of the console
 screenshots: setup
 	mkdir -p $(CACHE)/screenshots
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test browser
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test browser
 	DM_SCREENSHOTS=$(CACHE)/screenshots cargo test --locked --workspace --test browser -- --test-threads 1
 	cp $(SCREENSHOTS:%=$(CACHE)/screenshots/%.png) docs/images/
 

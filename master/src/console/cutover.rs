@@ -24,9 +24,9 @@ pub(super) async fn list(visit: &Visit, task: &str) -> Result<Vec<pb::CutoverSta
 
 pub(super) async fn details(visit: &Visit, task: &str, last: Option<&pb::CutoverStatus>) -> Details {
     let mut details = Details { dry_run: visit.console.dry_runs.get(task), command: String::new() };
-    let outstanding = last.and_then(|it| it.outstanding_commands.first());
-    if let Some(name) = outstanding.filter(|_| visit.caller.may(Rpc::FollowCutover)) {
-        let request = pb::FollowCutoverRequest { task: task.to_owned(), ..Default::default() };
+    let outstanding = last.and_then(|last| Some((&last.task, last.outstanding_commands.first()?)));
+    if let Some((task, name)) = outstanding.filter(|_| visit.caller.may(Rpc::FollowCutover)) {
+        let request = pb::FollowCutoverRequest { task: task.clone(), ..Default::default() };
         let answer = timeout(COMMAND_WAIT, follow(visit, request)).await.ok().and_then(Result::ok);
         let command = answer.into_iter().flat_map(|it| it.commands).find(|it| it.name == *name);
         details.command = command.map(|it| it.text).unwrap_or_default();

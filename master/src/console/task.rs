@@ -33,6 +33,7 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
     let (context, state) = (visit.context(), visit.context().cluster.local());
     let mut setup = setup(&state, &task).unwrap_or_default();
+    setup.master_addrs = context.cluster.client_addresses().join(",");
     if let Some(created_at) = state.task(&task).map(|it| it.created_at) {
         let key = format!("{name} {} {:?} {}", created_at.0, setup.sources, setup.target);
         let query = Box::pin(servers::describe(context.clone(), task.clone()));
@@ -47,10 +48,10 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
     let state = visit.context().cluster.local();
     let is_stopped = state.task(task).is_none() && state.cutover(task).is_some();
     Ok(match if is_stopped { "cutover" } else { url.params.get("tab") } {
-        "" => Tab::Summary(past(visit, name).await?),
-        "timeline" => Tab::Timeline(past(visit, name).await?),
+        "" => Tab::Summary(past(visit, task).await?),
+        "timeline" => Tab::Timeline(past(visit, task).await?),
         "cutover" => {
-            let past = past(visit, name).await?;
+            let past = past(visit, task).await?;
             let details = cutover::details(visit, name, past.cutover.as_deref()).await;
             Tab::Cutover(past, details)
         }
@@ -108,11 +109,20 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         dumps: !config.mode.has_target(),
         replicates: config.mode.has_sync(),
         merges_shards: config.shard_mode.is_some(),
-        is_reverse: text.starts_with(rollback_plan::HEADER),
+        is_reverse: reversed_task(state, task).is_some(),
+        n_proxies: state.route(task).map_or(0, |route| route.proxies.len()),
         target: if config.mode.has_target() { address(&config.target) } else { dump_directories(&config) },
         sources: sources.collect(),
         ..Setup::default()
     })
+}
+
+/// The task whose cutover has started `task` for reverse replication. The header alone does not show that, because the
+/// task that a rollback starts has it, too.
+fn reversed_task(state: &State, task: &TaskName) -> Option<TaskName> {
+    let is_generated = state.task(task)?.config.as_str().starts_with(rollback_plan::HEADER);
+    let record = state.cutovers().find(|record| record.opposite == *task && !record.cutover.is_rollback())?;
+    is_generated.then(|| record.subject().clone())
 }
 
 fn dump_directories(task: &TaskConfig) -> String {
@@ -121,7 +131,9 @@ fn dump_directories(task: &TaskConfig) -> String {
     all.join(", ")
 }
 
-async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {
+async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
+    let moved = reversed_task(&visit.context().cluster.local(), task).unwrap_or_else(|| task.clone());
+    let task = task.as_str();
     let audit = pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
     let timeline = pb::GetTimelineRequest { task: task.into(), since_ms: 0 };
     let mirror = pb::GetMirrorRequest { task: task.into(), with_statements: false };
@@ -129,7 +141,7 @@ async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {
         visit.api().get_mirror(visit.caller.request(mirror)),
         visit.api().get_timeline(visit.caller.request(timeline)),
         visit.api().list_audit(visit.caller.request(audit)),
-        cutover::list(visit, task),
+        cutover::list(visit, moved.as_str()),
     );
     let cutover = cutovers?.pop().map(Box::new);
     let mirror = mirror?.into_inner().mirror.map(Box::new);

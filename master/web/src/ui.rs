@@ -91,7 +91,7 @@ pub enum Step {
 }
 
 /// A sequence of steps, each with a title and a note.
-pub fn steps(steps: &[(&str, Step, String)]) -> Markup {
+pub fn steps<N: Render>(steps: &[(&str, Step, N)]) -> Markup {
     html! {
         ol.steps {
             @for (title, step, note) in steps {
@@ -101,7 +101,7 @@ pub fn steps(steps: &[(&str, Step, String)]) -> Markup {
                     Step::Pending => ("pending", Tone::Neutral),
                 };
                 li.(tone) data-step=(title) data-state=(state) {
-                    strong { (title) span.unseen { ", " (state) } } span { (note) }
+                    strong { (title) span.unseen { ", " (state) } } div { (note) }
                 }
             }
         }
@@ -110,7 +110,17 @@ pub fn steps(steps: &[(&str, Step, String)]) -> Markup {
 
 /// A shell command with a button that copies it.
 pub fn command(line: &str) -> Markup {
-    html! { div.command { code data-command { (line) } (copy_button()) } }
+    html! { div.command { code data-command { (unbroken(line)) } (copy_button()) } }
+}
+
+/// Text that a browser does not wrap at a hyphen, as in `--dry-run`, unless the word is wider than the line.
+pub(crate) fn unbroken(text: &str) -> Markup {
+    html! {
+        @for piece in text.split_inclusive(char::is_whitespace) {
+            @let word = piece.trim_end();
+            @if word.contains('-') { span.word { (word) } (&piece[word.len()..]) } @else { (piece) }
+        }
+    }
 }
 
 /// A file or statement with a button that copies it.

@@ -3,10 +3,15 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use dm_tests::{Server, config_text};
+use dm_tests::{
+    Server, config_text,
+    proxy::{Proxy, start_mirror},
+};
+use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{fixture::*, operations::confirm, page::Page};
 
+const SUMMARY: &str = "task?name=billing";
 const TAB: &str = "task?name=billing&tab=cutover";
 const APPLICATION: [&str; 2] =
     ["CREATE USER app@'%' IDENTIFIED BY 's3cret'", "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'"];
@@ -19,6 +24,40 @@ async fn an_application_moves_to_the_target_and_back() -> Result<()> {
     Box::pin(abort_a_stuck_cutover(&it)).await?;
     Box::pin(cut_over(&it)).await?;
     Box::pin(go_back(&it)).await?;
+    it.page.finish().await
+}
+
+#[tokio::test]
+async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
+    let it = Box::pin(Fixture::start(1)).await?;
+    let page = &it.page;
+    Box::pin(replicate(&it)).await?;
+    it.target.execute_as_root(&APPLICATION).await?;
+    page.open(SUMMARY).await?;
+    assert_eq!(page.all("#stages li", "dataset.step").await?, ["Migrate", "Prepare", "Mirror", "Cutover", "Rollback"]);
+    page.follow("[data-step=Mirror] a").await?;
+    ensure!(page.text("#proxy [data-command]").await?.contains("--task billing"));
+
+    let proxy = Proxy::start(&it.cluster, "billing", "proxy1", &[]).await?;
+    let mut conn = Conn::new(proxy.opts_as("app", "s3cret")).await?;
+    page.open(SUMMARY).await?;
+    page.follow("[data-step=Mirror] [data-action=mirror]").await?;
+    page.audit("confirm-mirror").await?;
+    // Unlike the confirmation, this waits until the proxy mirrors.
+    start_mirror(&it.cluster, "billing").await?;
+    for id in 1..=12 {
+        conn.query_drop(format!("SELECT amount FROM billing.invoices WHERE id = {id}")).await?;
+        conn.query_drop(format!("SELECT COUNT(*) FROM billing.payments WHERE amount > {id}")).await?;
+    }
+    conn.ping().await?;
+    page.open("task?name=billing&tab=mirror").await?;
+    page.follow("[data-action='mirror --stop']").await?;
+    page.follow("[data-confirm]").await?;
+    page.text("[data-action=mirror]").await?;
+    page.text("[data-chart='Added time']").await?;
+    page.audit("mirror").await?;
+    page.open(SUMMARY).await?;
+    page.audit("task-mirrored").await?;
     it.page.finish().await
 }
 
@@ -109,7 +148,12 @@ async fn cut_over(it: &Fixture) -> Result<()> {
     ensure!(is_blocked(&it.sources[0]).await?);
     page.open("").await?;
     it.until_state("billing-back", "Replicating").await?;
-    page.audit("overview-cut-over").await
+    page.audit("overview-cut-over").await?;
+    page.follow("[data-task=billing-back] a").await?;
+    page.text("[data-application=Target]").await?;
+    page.text("[data-step=Rollback] [data-action=rollback]").await?;
+    page.audit("task-reverse").await?;
+    page.open("").await
 }
 
 async fn go_back(it: &Fixture) -> Result<()> {
@@ -117,7 +161,7 @@ async fn go_back(it: &Fixture) -> Result<()> {
     it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
     page.follow("[data-migration=billing] a").await?;
     page.follow("[data-action=rollback]").await?;
-    page.follow("[data-confirm]").await?;
+    confirm(page, "rollback").await?;
     page.text("[data-cutover='Rolled back']").await?;
     ensure!(!is_blocked(source).await? && is_blocked(&it.target).await?);
     assert_eq!(source.number("SELECT COUNT(*) FROM billing.invoices").await?, 101);
@@ -125,7 +169,13 @@ async fn go_back(it: &Fixture) -> Result<()> {
     it.target.execute_as_root(&["DELETE FROM billing.payments WHERE id = 1"]).await?;
     page.text("[data-cutover='Late writes']").await?;
     ensure!(page.text("[data-finding]").await?.contains("payments"));
-    page.audit("cutover-late-writes").await
+    page.audit("cutover-late-writes").await?;
+
+    page.open("").await?;
+    page.follow("[data-task=billing] a").await?;
+    page.text("[data-application=Source]").await?;
+    page.text("[data-step=Cutover]:not([data-state=done]) [data-action]").await?;
+    page.audit("task-rolled-back").await
 }
 
 async fn check(page: &Page) -> Result<()> {

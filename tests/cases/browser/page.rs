@@ -183,11 +183,14 @@ impl Page {
 #[tokio::test]
 async fn the_checks_notice_a_bad_page() -> Result<()> {
     let page = Page::start("127.0.0.1:1").await?;
-    page.evaluate("document.body.innerHTML = '<img src=http://127.0.0.2:1/ width=900 height=9>'").await?;
+    let html = "<img src=http://127.0.0.2:1/ width=900 height=9><p style=width:20px;overflow-wrap:anywhere>Statements";
+    page.evaluate(&format!("document.body.innerHTML = '{html}'")).await?;
     page.audit("bad").await?;
     let problems = page.finish().await.err().context("find the problems")?.to_string();
     ensure!(
-        ["image-alt", "overflow", "request: http://127.0.0.2"].iter().all(|it| problems.contains(it)),
+        ["image-alt", "overflow", "broken word: Statements", "request: http://127.0.0.2"]
+            .iter()
+            .all(|it| problems.contains(it)),
         "{problems}"
     );
     Ok(())

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Name, address, and an element that shows that the data has arrived.
-const SCREENS: [(&str, &str, &str); 13] = [
+const SCREENS: [(&str, &str, &str); 15] = [
     ("overview", "", "[data-problem]"),
     ("task", "task?name=inventory", "[data-chart]"),
     ("error", "task?name=billing", "[data-workaround]"),
@@ -22,6 +22,8 @@ const SCREENS: [(&str, &str, &str); 13] = [
     ("differences", "task?name=crm&tab=differences", "[data-difference]"),
     ("statements", "task?name=crm&tab=statements", "[data-statements=Findings]"),
     ("timeline", "task?name=billing&tab=timeline", "[data-event]"),
+    ("merge", "task?name=shop", "[data-step=Rollback] code"),
+    ("mirror-without-proxy", "task?name=inventory&tab=mirror", "#proxy [data-command]"),
     ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not checked']"),
     ("config", "task?name=shop&tab=config", "[data-code]"),
     ("cluster", "cluster", "[data-worker]"),

@@ -64,7 +64,7 @@ fn first_steps(frame: &Frame) -> Markup {
     let hint = html! {
         p { "A task copies tables from MySQL or MariaDB, and keeps the target up to date until you cut over." }
         (new_migration(frame))
-        (ui::command("dmctl start-task task.yaml"))
+        (ui::command("dmctl migrate mysql://dm@db1:3306/shop mysql://dm@db2:4000"))
     };
     ui::empty("No tasks yet", hint)
 }
@@ -90,7 +90,7 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
             (ui::stat("Need attention", count(n_urgent + n_urgent_cutovers), urgent_note))
             (ui::stat("Highest lag", human::seconds(lag), lag_note))
             (ui::stat("Replication", count(rate), "rows per second"))
-            (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "under way".into() }))
+            (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "running".into() }))
         }
     }
 }

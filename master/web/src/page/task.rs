@@ -4,6 +4,7 @@ pub mod cutover;
 mod differences;
 mod mirror;
 mod pipeline;
+mod proxy;
 mod shards;
 mod stages;
 mod statements;
@@ -40,13 +41,24 @@ pub struct Setup {
     pub dumps: bool,
     pub replicates: bool,
     pub merges_shards: bool,
-    /// A cutover has started this task for reverse replication.
+    /// The task replicates from the target of a cutover to its former source.
     pub is_reverse: bool,
+    /// The number of attached dm-proxy processes.
+    pub n_proxies: usize,
+    /// The value of `--master-addr` for this cluster.
+    pub master_addrs: String,
     /// `host:port`.
     pub target: String,
     /// `host:port` by source ID.
     pub sources: BTreeMap<String, String>,
     pub servers: Arc<Servers>,
+}
+
+impl Setup {
+    /// dm-proxy does not route queries, so it cannot serve a merge.
+    pub(crate) fn suits_proxy(&self) -> bool {
+        self.replicates && !self.merges_shards && self.sources.len() <= 1
+    }
 }
 
 /// Those of a task's servers that have answered the master.
@@ -86,7 +98,7 @@ pub struct Past {
     pub timeline: pb::GetTimelineResponse,
     /// The newest first.
     pub commands: Vec<pb::AuditRecord>,
-    /// The last one.
+    /// The last cutover or rollback. For a reverse task, that of the task that was cut over.
     pub cutover: Option<Box<pb::CutoverStatus>>,
     /// The last one, without its statements.
     pub mirror: Option<Box<pb::MirrorReport>>,
@@ -123,8 +135,8 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
         Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
         Tab::Statements(check) => ("statements", statements::render(frame, task.name, check.as_ref())),
-        Tab::Mirror(report) => ("mirror", mirror::render(frame, task.name, report.as_ref())),
-        Tab::Cutover(past, details) => ("cutover", cutover::render(frame, task.name, past, details)),
+        Tab::Mirror(report) => ("mirror", mirror::render(frame, task.name, setup, report.as_ref())),
+        Tab::Cutover(past, details) => ("cutover", cutover::render(frame, &task, setup, past, details)),
         Tab::Config(text) => {
             let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
             ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))
@@ -177,7 +189,7 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
         setup.merges_shards.then_some(("shards", "Shard DDL", n_locks)),
         (!setup.dumps).then_some(("differences", "Differences", task.n_differences())),
         (!setup.dumps).then_some(("statements", "Statements", 0)),
-        (setup.replicates && !setup.merges_shards).then_some(("mirror", "Mirror", 0)),
+        (setup.suits_proxy() && !setup.is_reverse).then_some(("mirror", "Mirror", 0)),
         Some(("timeline", "Timeline", 0)),
         setup.replicates.then_some(("cutover", "Cutover", 0)),
         Some(("config", "Task file", 0)),

@@ -1,5 +1,6 @@
 //! What the record of a cutover means to a person.
 
+use dm_model::human::first_of;
 use dm_proto::{
     cutover::UndoCause,
     pb::{CutoverOp, CutoverStage, CutoverStatus},
@@ -22,7 +23,7 @@ impl Cutover<'_> {
         let status = self.0;
         match (status.stage(), status.cause()) {
             _ if status.needs_decision => (Tone::Bad, "Needs a decision"),
-            _ if status.superseded => (Tone::Neutral, "Moved back"),
+            _ if status.superseded => (Tone::Neutral, "Rolled back"),
             _ if status.target_unreachable => (Tone::Bad, "Target unreachable"),
             _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
             _ if status.is_reverse_broken() => (Tone::Bad, "Reverse task broken"),
@@ -45,6 +46,27 @@ impl Cutover<'_> {
     /// Whether the target is the primary.
     pub(crate) fn is_in_force(self) -> bool {
         matches!(self.0.stage(), CutoverStage::Committed | CutoverStage::Done) && !self.0.superseded
+    }
+
+    /// Whether the migration's target is the primary. The record of a rollback has its sides swapped.
+    pub(crate) fn is_on_target(self) -> bool {
+        self.is_in_force() != self.0.is_rollback()
+    }
+
+    /// Whether a rollback, by any method, has made the migration's source the primary again.
+    pub(crate) fn is_back_on_source(self) -> bool {
+        !self.is_on_target() && (self.0.is_rollback() || self.0.superseded || self.0.is_taken_back())
+    }
+
+    /// The side of the migration that accepts writes, and its address. `None` while both are blocked.
+    pub(crate) fn primary(self) -> Option<(&'static str, String)> {
+        let side = if self.is_on_target() { "Target" } else { "Source" };
+        let address = if self.is_in_force() {
+            self.0.target_side.clone()
+        } else {
+            first_of(1, self.0.sources.iter().map(|source| &source.side))
+        };
+        (self.0.stage() != CutoverStage::Blocking).then_some((side, address))
     }
 
     /// Whether it no longer affects the servers, so that another one can begin.

@@ -152,3 +152,60 @@ fn each_finding_that_can_be_accepted_has_its_own_checkbox() {
     assert_eq!(values("accept"), ["1-a", "1-b", "1-a,1-b"]);
     assert_eq!(values("revoke"), ["1-c"]);
 }
+
+fn summary(setup: &Setup, last: Option<pb::CutoverStatus>) -> String {
+    let tab = Tab::Summary(Past { cutover: last.map(Box::new), ..Past::default() });
+    task::render(&frame(""), &response(vec![running("t", 0)]), setup, &tab).unwrap()
+}
+
+#[test]
+fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
+    use CutoverStage::{Blocking, Done, Undone};
+    let rollback = |stage| pb::CutoverStatus { rollback: "reverse".into(), ..cutover(stage, &[]) };
+    let revocable = |status| pb::CutoverStatus { can_roll_back: true, ..status };
+    let discarded = pb::CutoverStatus { cause: "fell-back".into(), ..cutover(Undone, &[]) };
+    for (last, side, of_cutover, of_rollback) in [
+        (None, "Source", "pending", "pending"),
+        (Some(cutover(Undone, &[])), "Source", "pending", "pending"),
+        (Some(cutover(Blocking, &[])), "Blocked", "current", "pending"),
+        (Some(revocable(cutover(Done, &[]))), "Target", "done", "pending"),
+        (Some(rollback(Blocking)), "Blocked", "done", "current"),
+        (Some(revocable(rollback(Undone))), "Target", "done", "pending"),
+        (Some(rollback(Done)), "Source", "pending", "done"),
+        (Some(discarded), "Source", "pending", "done"),
+    ] {
+        let can_roll_back = last.as_ref().is_some_and(|last| last.can_roll_back);
+        let html = summary(&Setup { replicates: true, ..Setup::default() }, last);
+        for part in [
+            format!("data-application=\"{side}\""),
+            format!("data-step=\"Cutover\" data-state=\"{of_cutover}\""),
+            format!("data-step=\"Rollback\" data-state=\"{of_rollback}\""),
+        ] {
+            assert!(html.contains(&part), "{part} in {html}");
+        }
+        assert_eq!(html.contains("data-action=\"rollback\""), can_roll_back, "{html}");
+    }
+}
+
+#[test]
+fn a_merge_has_five_steps_but_no_proxy() {
+    let html = summary(&Setup { replicates: true, merges_shards: true, ..Setup::default() }, None);
+    assert_eq!(html.matches("data-step=").count(), 5);
+    assert!(html.contains("--method=discard") && html.contains("data-action=\"check-statements\""), "{html}");
+    assert!(!html.contains("#proxy"), "{html}");
+    assert!(summary(&Setup { replicates: true, ..Setup::default() }, None).contains("#proxy"));
+}
+
+#[test]
+fn a_passed_checklist_is_ready_only_while_the_task_replicates() {
+    let checklist = Some(pb::CutoverChecklist { ready: true, may_start: true, ..Default::default() });
+    let answer = pb::CheckCutoverResponse { checklist, ..Default::default() };
+    let dry_run = DryRun { action: action("do=cutover&task=t"), time_ms: 0, response: answer };
+    let tab = Tab::Cutover(Past::default(), Details { dry_run: Some(dry_run.into()), ..Details::default() });
+    for (condition, readiness) in [("replicating", "Ready"), ("retrying", "Outdated")] {
+        let mut subtask = running("t", 0);
+        subtask.state.as_mut().unwrap().condition = condition.into();
+        let html = task::render(&frame(""), &response(vec![subtask]), &Setup::default(), &tab).unwrap();
+        assert!(html.contains(&format!("data-readiness=\"{readiness}\"")), "{html}");
+    }
+}

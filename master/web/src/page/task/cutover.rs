@@ -10,8 +10,15 @@ use dm_model::human::first_of;
 use dm_proto::pb;
 use maud::{Markup, html};
 
-use super::Past;
-use crate::{action::Action, frame::Frame, layout, page::proxies, status::cutover::Cutover, ui};
+use super::{Past, Setup, proxy};
+use crate::{
+    action::Action,
+    frame::Frame,
+    layout,
+    page::proxies,
+    status::{Task, cutover::Cutover},
+    ui,
+};
 
 /// A dry run that was requested in this master's console.
 #[derive(Clone)]
@@ -37,7 +44,7 @@ pub struct Details {
     pub command: String,
 }
 
-pub(super) fn render(frame: &Frame, task: &str, past: &Past, details: &Details) -> Markup {
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past, details: &Details) -> Markup {
     let last = past.cutover.as_deref().map(Cutover);
     if let Some(cutover) = last.filter(|it| !it.is_over() && !it.is_rolled_back()) {
         return record(frame, cutover, details);
@@ -46,10 +53,11 @@ pub(super) fn render(frame: &Frame, task: &str, past: &Past, details: &Details) 
     let ended_task = last.filter(|it| it.0.superseded || it.0.is_taken_back() || it.0.is_rollback());
     let dry_run = details.dry_run.as_deref().filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
     let attempt = last.filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
-    let plan = plan::Plan::new(task, past, dry_run, attempt);
+    let plan = plan::Plan::new(task.name, past, dry_run, attempt);
     html! {
         @if let Some(attempt) = attempt { (progress::outcome(frame, attempt)) }
-        (plan.render(frame))
+        (plan.render(frame, task.state()))
+        (proxy::introduction(task.name, setup))
         @if let Some(earlier) = last.filter(|_| attempt.is_none()) { (progress::outcome(frame, earlier)) }
     }
 }

@@ -4,7 +4,7 @@ use dm_model::human::{self, count, plural};
 use dm_proto::{pb, statements::StatementCheckState};
 use maud::{Markup, html};
 
-use super::statements::groups;
+use super::{Setup, proxy, statements::groups};
 use crate::{
     action::{Action, verbs},
     frame::Frame,
@@ -13,9 +13,10 @@ use crate::{
 
 const MAX_BARS: usize = 10;
 
-pub(super) fn render(frame: &Frame, task: &str, report: Option<&pb::MirrorReport>) -> Markup {
+pub(super) fn render(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Markup {
     html! {
-        (verdict(frame, task, report))
+        (verdict(frame, task, setup, report))
+        (proxy::introduction(task, setup))
         @if let Some(report) = report {
             @if report.state() == Some(StatementCheckState::Failed) { (ui::failure(&report.summary)) }
             (groups("findings", "Findings", &report.findings))
@@ -46,7 +47,7 @@ pub(super) fn look(report: &pb::MirrorReport) -> (Tone, &'static str, &'static s
     }
 }
 
-fn verdict(frame: &Frame, task: &str, report: Option<&pb::MirrorReport>) -> Markup {
+fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Markup {
     let (tone, state, title) =
         report.map_or((Tone::Neutral, "Not checked", "Will the application work, and be fast enough?"), look);
     let text = match report {
@@ -69,9 +70,9 @@ fn verdict(frame: &Frame, task: &str, report: Option<&pb::MirrorReport>) -> Mark
                     p.muted { (ui::prose(text)) }
                     @if let Some(report) = report { p.muted { "Started " (frame.age(report.began_at)) " ago." } }
                 }
-                div.buttons { (ui::main_button(frame, &action)) }
+                div.buttons { @if setup.n_proxies > 0 || tone == Tone::Busy { (ui::main_button(frame, &action)) } }
             }
-            div.pad.terminal { span.muted { "For longer, with less load" } (ui::command(&longer)) }
+            div.pad.terminal { span.muted { "To mirror a tenth of the load for an hour" } (ui::command(&longer)) }
         }
     }
 }

@@ -1,29 +1,221 @@
-//! Where a task is on the way from the precheck to the cutover.
+//! The stage bar: where the application is, and the five steps of a migration, each with its state, button and command.
+//! It never calls a task ready for the cutover, because only the checklist can determine that.
 
-use dm_model::human::{self, count, plural};
-use dm_proto::pb::{AuditRecord, MirrorReport, Stage, UnitType};
-use maud::Markup;
+use dm_model::{
+    human::{self, count, first_of, plural},
+    shell_word,
+};
+use dm_proto::pb::{AuditRecord, Stage, UnitType};
+use maud::{Markup, Render, html};
 
 use super::{Past, Setup, mirror};
 use crate::{
+    action::{
+        Action,
+        verbs::{
+            CHECK_STATEMENTS, MIRROR,
+            cutover::{DISCARD, DRY_RUN, ROLLBACK},
+            prepare::PREPARE,
+        },
+    },
+    frame::Frame,
     status::{Look, State, Task, cutover::Cutover},
     ui::{self, Step, Tone},
+    url::Url,
 };
 
-pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
+/// A task that does not replicate has no cutover, so its bar has only the phases of its copy.
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
+    if !setup.replicates {
+        return ui::steps(&phases(task, setup));
+    }
+    let last = past.cutover.as_deref().map(Cutover);
+    let bar = Bar { frame, task, setup, past, last, subject: last.map_or(task.name, |last| last.0.task.as_str()) };
+    let steps = [
+        ("Migrate", bar.migrate()),
+        ("Prepare", bar.prepare()),
+        ("Mirror", bar.mirror()),
+        ("Cutover", bar.cutover()),
+        ("Rollback", bar.rollback()),
+    ];
+    let steps = steps.map(|(title, (step, body))| (title, step, body));
+    html! { div.journey { (bar.application()) (ui::steps(&steps)) } }
+}
+
+struct Bar<'a> {
+    frame: &'a Frame,
+    task: &'a Task<'a>,
+    setup: &'a Setup,
+    past: &'a Past,
+    /// The last cutover or rollback.
+    last: Option<Cutover<'a>>,
+    /// The task that the commands name. On the page of a reverse task, it is the task that was cut over.
+    subject: &'a str,
+}
+
+impl Bar<'_> {
+    fn is_on_target(&self) -> bool {
+        self.last.is_some_and(Cutover::is_on_target)
+    }
+
+    fn application(&self) -> Markup {
+        let moved = self.last.filter(|last| last.is_on_target() || last.is_running());
+        let source = || Some(("Source", first_of(1, self.setup.sources.values())));
+        let Some((side, address)) = moved.map_or_else(source, Cutover::primary) else {
+            return html! { p data-application="Blocked" { strong { "Writes are blocked on both sides." } " Do not move the application yet." } };
+        };
+        let has_moved = self.last.is_some_and(|last| last.is_on_target() || last.is_back_on_source());
+        html! {
+            p data-application=(side) {
+                strong {
+                    @if has_moved { "The primary is now the " } @else { "The application uses the " }
+                    (side.to_lowercase()) ", " (address) "."
+                }
+                " "
+                span.muted {
+                    @if self.setup.n_proxies > 0 {
+                        "It is reached through " a href=(Url::new("cluster")) { "dm-proxy" } "."
+                    } @else if has_moved {
+                        "The application must connect to that server."
+                    } @else if self.setup.suits_proxy() {
+                        "With " a href={ (Url::task(self.subject, "cutover")) "#proxy" } { "dm-proxy" } ", its connections stay open during the cutover."
+                    }
+                }
+            }
+        }
+    }
+
+    fn migrate(&self) -> (Step, Markup) {
+        let phases = phases(self.task, self.setup);
+        let tones = phases.iter().filter_map(|(_, step, _)| match step {
+            Step::Current(tone) => Some(*tone),
+            Step::Done | Step::Pending => None,
+        });
+        let note = html! {
+            @if self.setup.is_reverse { "This task replicates from the target to the former source." }
+            @for (title, _, state) in &phases { div { (title) ": " (state) } }
+        };
+        let command = format!("dmctl query-status {}", shell_word(self.task.name));
+        let button = html! { a.button href=(Url::task(self.task.name, "tables")) { "Show tables" } };
+        (tones.min().map_or(Step::Done, Step::Current), body(note, button, &command))
+    }
+
+    fn prepare(&self) -> (Step, Markup) {
+        let (step, note) = if self.is_on_target() {
+            (Step::Pending, "Optional. Copies changed accounts, views and routines to the former source.")
+        } else if self.past.commands.iter().any(is_applied_preparation) {
+            (Step::Done, "Applied. Repeat it after a change of accounts, views or routines.")
+        } else {
+            (Step::Pending, "Optional. Creates the accounts, views and routines in the target.")
+        };
+        (step, self.offer(note, &Action::on_task(&PREPARE, self.subject)))
+    }
+
+    fn mirror(&self) -> (Step, Markup) {
+        let action = Action::on_task(&MIRROR, self.subject);
+        if self.is_on_target() {
+            return (Step::Pending, body("Runs only before a cutover.", "", &action.command_line()));
+        }
+        if !self.setup.suits_proxy() {
+            let note = "dm-proxy cannot serve merged sources. Check the recorded statements instead.";
+            return (Step::Pending, self.offer(note, &Action::on_task(&CHECK_STATEMENTS, self.subject)));
+        }
+        let Some(report) = self.past.mirror.as_deref() else {
+            let note = "Optional. Tries the live traffic in the target.";
+            return match self.setup.n_proxies {
+                0 => (Step::Pending, self.link(note, ("mirror", "Set up dm-proxy"), &action)),
+                _ => (Step::Pending, self.offer(note, &action)),
+            };
+        };
+        let (step, note) = match mirror::look(report) {
+            (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => {
+                (Step::Done, format!("The target accepted all that was tried: {}% of the calls.", report.tried_percent))
+            }
+            (tone, _, headline) => (Step::Current(tone), format!("{headline}.")),
+        };
+        (step, self.link(note, ("mirror", "Show the report"), &action))
+    }
+
+    fn cutover(&self) -> (Step, Markup) {
+        if let Some(running) = self.last.filter(|last| last.is_running() && !last.0.is_rollback()) {
+            return self.progress(running);
+        }
+        if self.is_on_target() {
+            return (Step::Done, self.record("Complete."));
+        }
+        let is_in_sync = self.task.state() == State::Replicating && self.past.timeline.missing_for_cutover.is_empty();
+        let (step, note) = if is_in_sync {
+            (Step::Current(Tone::Busy), "The checklist shows whether anything blocks the cutover.")
+        } else {
+            (Step::Pending, "Follows when the task is in sync. You can run the checklist earlier.")
+        };
+        (step, self.offer(note, &Action::on_task(&DRY_RUN, self.subject)))
+    }
+
+    fn rollback(&self) -> (Step, Markup) {
+        let verb = if self.setup.merges_shards { &DISCARD } else { &ROLLBACK };
+        match self.last {
+            Some(last) if last.0.can_roll_back => {
+                let (tone, state) = last.look();
+                let (step, note) = if last.needs_attention() {
+                    (Step::Current(tone), format!("{state}. The Cutover tab has the details."))
+                } else {
+                    (Step::Pending, "Optional. Moves the application back to the former source.".to_owned())
+                };
+                (step, self.offer(note, &last.action(verb)))
+            }
+            Some(last) if last.0.is_rollback() && !last.is_rolled_back() => self.progress(last),
+            Some(last) if last.is_back_on_source() => (Step::Done, self.record("The last cutover was rolled back.")),
+            Some(_) | None => {
+                let note = if self.setup.merges_shards {
+                    "Possible after the cutover. With merged shards, it discards the target's writes."
+                } else {
+                    "Possible after the cutover."
+                };
+                (Step::Pending, body(note, "", &Action::on_task(verb, self.subject).command_line()))
+            }
+        }
+    }
+
+    fn progress(&self, cutover: Cutover) -> (Step, Markup) {
+        let (tone, state) = cutover.look();
+        (Step::Current(tone), self.record(&format!("{state}.")))
+    }
+
+    /// The body of a step whose details are on the Cutover tab.
+    fn record(&self, note: &str) -> Markup {
+        body(note, html! { a.button href=(Url::task(self.subject, "cutover")) { "Show the details" } }, "")
+    }
+
+    fn offer(&self, note: impl Render, action: &Action) -> Markup {
+        body(note, ui::button(self.frame, action), &action.command_line())
+    }
+
+    fn link(&self, note: impl Render, (tab, label): (&str, &str), action: &Action) -> Markup {
+        body(note, html! { a.button href=(Url::task(self.subject, tab)) { (label) } }, &action.command_line())
+    }
+}
+
+fn body(note: impl Render, button: impl Render, command: &str) -> Markup {
+    html! {
+        div { (note) }
+        div.buttons { (button) }
+        code { (ui::unbroken(command)) }
+    }
+}
+
+/// The copy, replication and validation, as far as the task has them.
+fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
     let current = Step::Current(task.state().look().0);
     let is_copied = !setup.copies
         || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
-    let active = past.cutover.as_deref().map(Cutover).filter(|it| !it.is_over());
-    let is_cut_over = active.is_some_and(Cutover::is_in_force);
     let keeps_up = task.subtasks.iter().all(|it| it.status.is_caught_up());
-    let copy = match (setup.copies, is_copied) {
-        (false, _) => (Step::Done, "Not needed".into()),
-        (true, true) => (Step::Done, "Complete".into()),
-        (true, false) if !task.is_copying() || matches!(task.state(), State::CheckingDump | State::Indexing) => {
-            (current, task.state().look().1.into())
+    let copy = match task.state() {
+        _ if is_copied => (Step::Done, "Complete".into()),
+        state if !task.is_copying() || matches!(state, State::CheckingDump | State::Indexing) => {
+            (current, state.look().1.into())
         }
-        (true, false) => (
+        _ => (
             current,
             format!(
                 "{} of {}",
@@ -37,59 +229,30 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
             (Step::Pending, format!("Copied rows {} behind", human::seconds(task.lag())))
         }
         _ if !is_copied => (Step::Pending, "After the copy".into()),
-        _ if keeps_up || is_cut_over => (Step::Done, "Caught up".into()),
+        _ if keeps_up => (Step::Done, "Caught up".into()),
         State::CatchingUp | State::Slow if task.lag() >= 0 => {
             (current, format!("{} behind", human::seconds(task.lag())))
         }
         state => (current, state.look().1.into()),
     };
     let validate = match task.n_differences() {
-        0 if task.is_valid() || is_cut_over => (Step::Done, "No differences".into()),
+        0 if task.is_valid() => (Step::Done, "No differences".into()),
         0 if task.has_stale_verdict() => (Step::Pending, "Stale".into()),
         0 if task.compared(|it| it.total_tables) == 0 => (Step::Pending, "No result yet".into()),
         0 => (Step::Current(Tone::Busy), compared_tables(task)),
         n_open => (Step::Current(Tone::Bad), plural(n_open, "difference")),
     };
-    let cutover = if let Some((tone, state)) = active.map(Cutover::look) {
-        (Step::Current(tone), state.into())
-    } else if setup.is_reverse {
-        (Step::Done, "Complete".into())
-    } else if keeps_up && past.timeline.result && past.timeline.missing_for_cutover.is_empty() {
-        (Step::Current(Tone::Good), "Run the checklist".into())
-    } else {
-        (Step::Pending, "Not ready".into())
-    };
-    let rollback = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
-    let optional = || (Step::Pending, "Optional".to_owned());
-    let is_prepared = past.commands.iter().any(is_applied_preparation);
-    let prepare = if is_prepared { (Step::Done, "Applied".into()) } else { optional() };
-    let mirror = past.mirror.as_deref().map_or_else(optional, mirror_stage);
-    let moves_forward = setup.replicates && !setup.is_reverse;
-    let stages = [
-        Some(("Check", (Step::Done, "Complete".to_owned()))),
-        Some((if setup.dumps { "Dump" } else { "Copy" }, copy)),
-        setup.replicates.then_some(("Catch up", catch_up)),
-        (!setup.dumps).then_some(("Validate", validate)),
-        moves_forward.then_some(("Prepare", prepare)),
-        (moves_forward && !setup.merges_shards).then_some(("Mirror", mirror)),
-        setup.replicates.then_some(("Cutover", cutover)),
-        (setup.replicates && !setup.merges_shards).then_some(("Rollback", rollback)),
+    let phases = [
+        setup.copies.then_some((if setup.dumps { "Dump" } else { "Copy" }, copy)),
+        setup.replicates.then_some(("Replication", catch_up)),
+        (!setup.dumps).then_some(("Validation", validate)),
     ];
-    ui::steps(&stages.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect::<Vec<_>>())
+    phases.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect()
 }
 
 fn is_applied_preparation(record: &AuditRecord) -> bool {
     let is_dry_run = record.command.split(' ').any(|word| word == "--dry-run");
     record.command.starts_with("prepare ") && !is_dry_run && record.outcome == "done"
-}
-
-fn mirror_stage(report: &MirrorReport) -> (Step, String) {
-    match mirror::look(report) {
-        (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => {
-            (Step::Done, format!("{}% tried", report.tried_percent))
-        }
-        (tone, state, _) => (Step::Current(tone), state.into()),
-    }
 }
 
 /// For example `3 of 4 tables`.

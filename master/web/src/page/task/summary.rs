@@ -32,7 +32,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
             }
         }
         section.card id="stages" aria-label="Stages" {
-            div.pad { (stages::render(task, setup, past)) }
+            div.pad { (stages::render(frame, task, setup, past)) }
             dl.stats { @if task.is_copying() || !setup.replicates { (copy_statistics(task)) } @else { (statistics(frame, task, past)) } }
         }
         (index_builds(task))
@@ -84,7 +84,7 @@ fn copy_statistics(task: &Task) -> Markup {
         (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))
         (ui::stat("Time left", human::seconds(task.time_left()), format!("at {}/s", bytes(sum(|it| it.bps)))))
         @if task.lag() >= 0 {
-            (ui::stat("Lag", human::seconds(task.lag()), "of the copied rows; falls after each round"))
+            (ui::stat("Lag", human::seconds(task.lag()), "of the rows that are already copied"))
         } @else {
             (ui::stat("Tables", count(sum(|it| it.completed_tables)), format!("of {}", count(sum(|it| it.total_tables)))))
         }

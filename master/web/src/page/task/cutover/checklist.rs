@@ -93,7 +93,7 @@ fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup 
     html! {
         @if is_accepted { div { (ui::badge(Tone::Warn, "Accepted")) } }
         @if options.is_some() && !finding.id.is_empty() {
-            @let (name, label) = if is_accepted { ("revoke", "Let this block again.") } else { ("accept", "Accept this, although the application may break.") };
+            @let (name, label) = if is_accepted { ("revoke", "Revoke the acceptance, so that this finding blocks again.") } else { ("accept", "Accept this, although the application may break.") };
             label.check data-key=(format!("{name}-{}", finding.id)) {
                 input type="checkbox" name=(name) value=(finding.id);
                 span { (label) small { "--" (name) " " (finding.id) } }

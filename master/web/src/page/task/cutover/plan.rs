@@ -14,7 +14,7 @@ use crate::{
         },
     },
     frame::Frame,
-    status::cutover::Cutover,
+    status::{Look, State, cutover::Cutover},
     ui::{self, Tone, form},
     url::Url,
 };
@@ -53,13 +53,14 @@ impl<'a> Plan<'a> {
         }
     }
 
-    pub(super) fn render(&self, frame: &Frame) -> Markup {
+    /// `state`: that of the task now, which may have changed since the dry run.
+    pub(super) fn render(&self, frame: &Frame, state: State) -> Markup {
         let (task, is_allowed) = (self.action.get("task"), frame.offers(&self.action));
         let scripts = self.dry_run.iter().flat_map(|it| &it.response.scripts).map(|it| it.name.as_str());
         html! {
             form.sections id="plan" method="post" action=(Url::new("action")) {
                 (form::hidden([("task", task)]))
-                (self.verdict(is_allowed))
+                (self.verdict(state, is_allowed))
                 @if let Some((list, time_ms)) = self.checklist {
                     @let tools = html! {
                         span.muted { "Evaluated " (frame.age(time_ms)) " ago" }
@@ -72,9 +73,13 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn verdict(&self, is_allowed: bool) -> Markup {
+    fn verdict(&self, task_state: State, is_allowed: bool) -> Markup {
         let waiting_for = self.dry_run.map_or("", |it| it.response.waiting_for.as_str());
         let (tone, state, title, text) = match self.checklist.map(|(list, _)| list) {
+            Some(list) if self.may_start && list.ready && task_state != State::Replicating => {
+                let text = format!("The checklist has passed, but the task's state is now: {}.", task_state.look().1);
+                (Tone::Warn, "Outdated", "Check again before the cutover", text)
+            }
             Some(list) if self.may_start && list.ready => {
                 (Tone::Good, "Ready", "The application can move to the target", list.verdict.clone())
             }
@@ -82,7 +87,7 @@ impl<'a> Plan<'a> {
                 let text = format!("{} The cutover waits for that before it blocks writes.", list.verdict);
                 (Tone::Busy, "Almost ready", "The cutover can start", text)
             }
-            Some(list) => (Tone::Bad, "Not ready", "Fix what blocks, and check again", list.verdict.clone()),
+            Some(list) => (Tone::Bad, "Not ready", "Fix the blocking findings, and check again", list.verdict.clone()),
             None if waiting_for.is_empty() => (
                 Tone::Neutral,
                 "Not checked",

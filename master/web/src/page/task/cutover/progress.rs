@@ -4,7 +4,7 @@ use dm_cutover_machine::{
     Step,
     options::{BlockKind, TrafficCommand},
 };
-use dm_model::human::{UNKNOWN, first_of, millis};
+use dm_model::human::{UNKNOWN, millis};
 use dm_proto::{
     cutover::StepState,
     pb::{self, CutoverOp, CutoverStage},
@@ -75,7 +75,7 @@ pub(super) fn steps(cutover: Cutover) -> Markup {
 fn title(cutover: Cutover) -> &'static str {
     match cutover.0.stage() {
         _ if cutover.0.needs_decision => "The leader waits for your decision",
-        _ if cutover.0.superseded => "The application has moved back",
+        _ if cutover.0.superseded => "The cutover was rolled back",
         _ if cutover.has_late_writes() => "Somebody has written to the former source",
         _ if cutover.0.target_unreachable => "The target does not answer",
         CutoverStage::Done if cutover.0.is_reverse_broken() => "Reverse replication is broken",
@@ -86,7 +86,7 @@ fn title(cutover: Cutover) -> &'static str {
         CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
         CutoverStage::Committed => "The cutover is finishing",
         CutoverStage::Done => "The target is open for writes",
-        CutoverStage::Undoing => "Returning to the source",
+        CutoverStage::Undoing => "The cutover is being undone",
         CutoverStage::Undone => "The source is open for writes",
     }
 }
@@ -110,12 +110,7 @@ fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
 
 fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
-    let (from, to) = if status.is_rollback() { ("Target", "Source") } else { ("Source", "Target") };
-    let (side, address) = match status.stage() {
-        _ if cutover.is_in_force() => (to, status.target_side.clone()),
-        CutoverStage::Blocking => ("Neither side", "until the outcome is decided".to_owned()),
-        _ => (from, first_of(1, status.sources.iter().map(|it| &it.side))),
-    };
+    let (side, address) = cutover.primary().unwrap_or_else(|| ("None", "until the outcome is decided".to_owned()));
     let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
     let clock = html! {
         @if status.outage_began_at == 0 { "None yet" } @else {
@@ -142,12 +137,12 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let (late, note) = match watch {
         _ if cutover.has_late_writes() => ("Found", "on the former source"),
         Some(StepState::Running) => ("None so far", "DM watches the former source"),
-        Some(StepState::Done) => ("None seen", "the watch has ended"),
+        Some(StepState::Done) => ("None seen", "DM no longer watches"),
         _ => (UNKNOWN, "watched after the commit point"),
     };
     html! {
         (ui::stat("Downtime", clock, limit))
-        (ui::stat("Writes belong on", side, address))
+        (ui::stat("Primary", side, address))
         (ui::stat("Write block", block, means))
         (ui::stat("Late writes", late, note))
     }

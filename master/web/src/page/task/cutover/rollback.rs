@@ -24,11 +24,11 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
     let body = html! {
         div.pad.ways {
             @if !cutover.0.target_unreachable {
-                (row("Move the application back without a loss. DM first says how, and how long writes will pause.", cutover.action(&ROLLBACK)))
+                (row("Move the application back and keep all writes. DM first shows the method, and how long writes will pause.", cutover.action(&ROLLBACK)))
             }
-            (row("If the target is dead, or its writes are not wanted, open the former source. DM first says what is lost.", cutover.action(&DISCARD)))
+            (row("If the target is dead, or its writes are not wanted, open the former source. DM first shows which writes will be lost.", cutover.action(&DISCARD)))
             @if let Some(action) = cutover.offered(CutoverOp::AddReverse) {
-                (row("Keep the former source current. This works for as long as the target has its binlog.", action))
+                (row("Replicate the target's changes to the former source. The target must still have its binlog since the cutover.", action))
             }
             @if !back.is_empty() { (row("When you no longer need the former source, stop reverse replication.", Action::on_task(&STOP, back))) }
         }

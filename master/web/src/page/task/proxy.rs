@@ -1,0 +1,27 @@
+//! How to start dm-proxy for a task that has none, on the tabs Mirror and Cutover.
+
+use dm_model::shell_word;
+use maud::{Markup, html};
+
+use super::Setup;
+use crate::ui;
+
+/// Empty if the task has a proxy, or cannot have one.
+pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
+    let (masters, task) = (shell_word(&setup.master_addrs), shell_word(task));
+    let body = html! {
+        div.pad.stack {
+            p {
+                "An application that connects through dm-proxy keeps its connections during a cutover, and its traffic can be mirrored. "
+                "Start the proxy, and point the application at it:"
+            }
+            (ui::command(&format!("dm-proxy --master-addr {masters} --task {task} --listen 127.0.0.1:6033")))
+            p.muted {
+                "The source must not be a replica, and the task must not rename tables. "
+                "If the cluster has access rules, the proxy needs a token."
+            }
+        }
+    };
+    let manual = ui::manual::link("verify/dm-proxy.md", "dm-proxy in the manual");
+    html! { @if setup.n_proxies == 0 && setup.suits_proxy() { (ui::card("proxy", "No proxy is attached", manual, body)) } }
+}
