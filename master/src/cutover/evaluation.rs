@@ -19,7 +19,6 @@ use dm_cutover_machine::{
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_model::{TaskName, error::Chain};
 use dm_proto::pb;
-use dm_runtime::clock;
 use dm_state::{
     State,
     record::{CutoverRecord, DesiredStage},
@@ -152,8 +151,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     items.extend(
         Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &review.update, &proxies)).await?,
     );
-    let mirror = status.leading.mirrors.last(&migration.task).filter(|_| migration.options.rollback.is_none());
-    items.extend(mirror.map(|mirror| mirror.checklist_item(&migration.task, clock::wall())));
+    if migration.options.rollback.is_none() {
+        items.extend(super::statements::mirror::checklist_item(status.leading, migration));
+    }
     items.sort_by_key(|item| item.topic);
     let running =
         state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);

@@ -16,7 +16,7 @@ use dm_proto::{pb, statements::StatementCheckState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub use self::measurements::Measurements;
+pub use self::{item::Verdict, measurements::Measurements};
 use crate::message::Detail;
 
 /// One mirror of a task, while it runs and afterwards.

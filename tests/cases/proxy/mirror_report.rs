@@ -74,7 +74,7 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_in_two_proxies_block_the_cutover_until_a_mirror_has_none() -> Result<()> {
-    let shop = Shop::start().await?;
+    let mut shop = Shop::start().await?;
     let refused = shop.json("mirror shop").await?;
     ensure!(refused["result"] == false && refused["msg"].to_string().contains("63503"), "{refused}");
 
@@ -90,6 +90,14 @@ async fn refusals_in_two_proxies_block_the_cutover_until_a_mirror_has_none() -> 
     ensure!(finding["count"]["calls"] == "2" && finding["count"]["kinds"] == "1", "{answer:#}");
     let item = checklist_item(&shop).await?;
     ensure!(item["state"] == "blocks" && !item.to_string().contains("totals"), "{item:#}");
+
+    // A new leader lacks the report, but not the refusal.
+    let master = shop.cluster.master_names().remove(0);
+    shop.cluster.process(&master)?.kill()?;
+    shop.cluster.start_master(&master)?;
+    shop.wait_proxies(&["a forwarding source", "b forwarding source"]).await?;
+    let item = wait::until("a checklist", SOON, || async { checklist_item(&shop).await.map(Some) }).await?;
+    ensure!(item["state"] == "blocks", "{item:#}");
 
     shop.target.execute_as_root(&["GRANT UPDATE ON shop.* TO app"]).await?;
     let answer = mirrored(&shop, update(&mut conns)).await?;

@@ -4,18 +4,18 @@
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use dm_cutover::{Migration, checklist, proof::TaskStatus};
-use dm_cutover_machine::{EventRefusal, Options};
-use dm_model::TaskName;
+use dm_cutover_machine::{EventRefusal, Options, checklist::Item};
+use dm_model::{TaskName, error::Chain};
 use dm_proto::{
     pb,
     proxy::{MirrorCatalog, MirrorOrder, MirrorRequest, MirrorResult, answer, question},
     state::State,
 };
 use dm_runtime::clock;
-use dm_state::{Rejection, record::Proxy};
+use dm_state::{Command, Rejection, command::PutMeta, record::Proxy};
 use dm_statement_check::{
     Detail,
-    mirror::{Measurements, Mirror},
+    mirror::{Measurements, Mirror, Verdict},
     mirror_catalog,
 };
 use futures::future::join_all;
@@ -33,6 +33,8 @@ use crate::{
     leader_state::{LeaderState, proxies::attached},
 };
 
+/// Followed by the task's name. The value is the last [`Verdict`]. Like an acceptance, it outlives `stop-task`.
+const KEY_PREFIX: &str = "dm/mirror/";
 const DEFAULT_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(7 * 86_400);
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);
@@ -106,6 +108,31 @@ pub(crate) fn get(
     Ok(pb::MirrorResponse { result: true, msg: view.note(), mirror })
 }
 
+/// The item Mirror, from this leader's last mirror or else a former leader's. `None` if the target was never mirrored.
+pub(crate) fn checklist_item(leading: &LeaderState, migration: &Migration) -> Option<Item> {
+    let stored = stored_verdict(leading, migration);
+    let own = leading.mirrors.last(&migration.task).map(|mirror| mirror.verdict(&migration.task, stored.as_ref()));
+    own.or(stored).map(|verdict| verdict.into_item(clock::wall()))
+}
+
+fn stored_verdict(leading: &LeaderState, migration: &Migration) -> Option<Verdict> {
+    let state = leading.cluster.local();
+    Verdict::decode(&state.meta(&key(&migration.task))?.value, &migration.target.address())
+}
+
+async fn store_verdict(leading: &LeaderState, migration: &Migration, mirror: &Mirror) {
+    let stored = stored_verdict(leading, migration);
+    let Some(verdict) = mirror.verdict_to_store(&migration.task, stored.as_ref()) else { return };
+    let put = PutMeta { key: key(&migration.task), value: verdict.encode(&migration.target.address()) };
+    if let Err(error) = leading.propose(Command::PutMeta(put)).await {
+        warn!(task = %migration.task, error = %Chain(&error), "cannot store the mirror's verdict");
+    }
+}
+
+fn key(task: &TaskName) -> String {
+    format!("{KEY_PREFIX}{task}")
+}
+
 fn response(mirror: &Mirror) -> pb::MirrorResponse {
     pb::MirrorResponse { result: true, msg: String::new(), mirror: Some(mirror.to_message(Detail::Causes)) }
 }
@@ -125,7 +152,7 @@ async fn conduct(leading: &LeaderState, migration: &Migration, mirror: &Mirror, 
     info!(task = %migration.task, percent, "mirror started");
     tokio::select! {
         biased;
-        () = Box::pin(collect(leading, &migration.task, mirror, percent, briefing.subscribe())) => {}
+        () = Box::pin(collect(leading, migration, mirror, percent, briefing.subscribe())) => {}
         never = Box::pin(refresh(migration, &briefing)) => match never {},
     }
     info!(task = %migration.task, "mirror ended");
@@ -153,11 +180,12 @@ async fn refresh(migration: &Migration, briefing: &watch::Sender<Arc<Briefing>>)
 /// Orders the attached proxies until the time is over, an operator stops the mirror, or a cutover begins.
 async fn collect(
     leading: &LeaderState,
-    task: &TaskName,
+    migration: &Migration,
     mirror: &Mirror,
     percent: u32,
     mut briefings: watch::Receiver<Arc<Briefing>>,
 ) {
+    let task = &migration.task;
     let (began, mut measurements) = (Instant::now(), Measurements::default());
     // The processes that have the current catalog.
     let mut briefed = BTreeSet::new();
@@ -184,11 +212,14 @@ async fn collect(
             measurements.record(&proxy.instance_uuid, &proxy.name, answer);
         }
         has_begun |= !briefed.is_empty();
+        // Also in the last round, so that a refusal is stored before dmctl reports it.
+        mirror.update(&measurements, began.elapsed());
+        Box::pin(store_verdict(leading, migration, mirror)).await;
         // If no proxy can start, the operator learns why at once.
         if finish || have_ended || !has_begun {
-            return mirror.finish(&measurements);
+            mirror.finish(&measurements);
+            return Box::pin(store_verdict(leading, migration, mirror)).await;
         }
-        mirror.update(&measurements, began.elapsed());
         let next_at = (Instant::now() + ORDER_INTERVAL).min(began + mirror.duration);
         mirror.stop.run_until_cancelled(sleep_until(next_at)).await;
     }

@@ -7,13 +7,25 @@ use dm_model::{
     human::{self, plural},
     shell_word,
 };
-use dm_proto::{pb, statements::StatementEffect};
+use dm_proto::{
+    pb,
+    statements::{StatementCheckState, StatementEffect},
+};
 
 use super::Mirror;
 use crate::message::Detail;
 
 /// `dmctl mirror` lists all gaps.
 const MAX_GAPS: usize = 3;
+/// The most severe ones, which fit into one value of the replicated key-value space.
+const MAX_STORED_FINDINGS: usize = 64;
+
+/// What a mirror means for a cutover. Unlike its report, it has no values, so it can be stored and outlive the leader.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Verdict {
+    began_at: UnixMillis,
+    item: Item,
+}
 
 #[derive(Debug, thiserror::Error)]
 enum MirrorProblem {
@@ -39,24 +51,73 @@ impl Coded for MirrorProblem {
 }
 
 impl Mirror {
-    /// A refused statement blocks, and a slower query is a warning. A running mirror gives its results so far.
-    pub fn checklist_item(&self, task: &TaskName, now: UnixMillis) -> Item {
+    /// A refused statement blocks, and a slower query is a warning. A running mirror gives its results so far. The
+    /// refusals of `earlier` still count until this mirror has ended and has tried something.
+    pub fn verdict(&self, task: &TaskName, earlier: Option<&Verdict>) -> Verdict {
+        Verdict::of(self.to_message(Detail::Causes), task, earlier)
+    }
+
+    /// The [verdict](Self::verdict), if it must replace `stored`: it is final, or it has a further refusal.
+    pub fn verdict_to_store(&self, task: &TaskName, stored: Option<&Verdict>) -> Option<Verdict> {
         let report = self.to_message(Detail::Causes);
+        let is_final = report.state() != Some(StatementCheckState::Running);
+        let mut verdict = Verdict::of(report, task, stored);
+        verdict.item.findings.truncate(MAX_STORED_FINDINGS);
+        let is_new = |refusal: &Finding| !stored.is_some_and(|stored| has_id_of(&stored.item.findings, refusal));
+        let has_new_refusal = verdict.refusals().any(is_new);
+        (is_final || has_new_refusal).then_some(verdict)
+    }
+}
+
+impl Verdict {
+    /// The checklist's item, whose summary begins with the mirror's age.
+    pub fn into_item(self, now: UnixMillis) -> Item {
+        let age = human::seconds(now.0.saturating_sub(self.began_at.0).max(0) / 1000);
+        Item { summary: format!("The mirror began {age} ago. {}", self.item.summary), ..self.item }
+    }
+
+    /// The stored form. `target` is the address of the server that was tried.
+    pub fn encode(&self, target: &str) -> Vec<u8> {
+        serde_json::to_vec(&(target, self.began_at, &self.item)).expect("invariant: an item has only JSON's types")
+    }
+
+    /// `None` if `bytes` are about another server than `target`.
+    pub fn decode(bytes: &[u8], target: &str) -> Option<Self> {
+        let (tried, began_at, item): (String, UnixMillis, Item) = serde_json::from_slice(bytes).ok()?;
+        (tried == target).then_some(Self { began_at, item })
+    }
+
+    fn of(report: pb::MirrorReport, task: &TaskName, earlier: Option<&Self>) -> Self {
         let command = format!("dmctl mirror {}", shell_word(task.as_str()));
         let mut findings = Vec::from_iter(report.findings.iter().map(|group| finding(group, &command)));
+        if report.state() == Some(StatementCheckState::Running) || report.tried_calls == 0 {
+            for refusal in earlier.into_iter().flat_map(Self::refusals) {
+                if !has_id_of(&findings, refusal) {
+                    findings.push(refusal.clone());
+                }
+            }
+        }
         findings.extend(report.gaps.iter().take(MAX_GAPS).map(|group| Finding {
             fix: group.fix.clone(),
             ..Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(with_calls(group)))
         }));
-        let age = human::seconds(now.0.saturating_sub(report.began_at).max(0) / 1000);
+        let began_at = UnixMillis(report.began_at);
         if report.tried_calls == 0 {
             findings.push(Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(report.summary)));
-            return Item::new(Topic::Mirror, format!("The mirror that began {age} ago has tried nothing."), findings);
+            return Self { began_at, item: Item::new(Topic::Mirror, "It has tried nothing.", findings) };
         }
         let evidence = format!("{}% of {}", report.tried_percent, plural(report.calls, "mirrored call"));
-        let summary = format!("The mirror began {age} ago. {}", super::report::coverage(&report));
-        Item::new(Topic::Mirror, summary, findings).with_evidence(evidence)
+        let item = Item::new(Topic::Mirror, super::report::coverage(&report), findings).with_evidence(evidence);
+        Self { began_at, item }
     }
+
+    fn refusals(&self) -> impl Iterator<Item = &Finding> {
+        self.item.findings.iter().filter(|finding| finding.severity == Severity::Blocks)
+    }
+}
+
+fn has_id_of(findings: &[Finding], refusal: &Finding) -> bool {
+    findings.iter().any(|finding| finding.id == refusal.id)
 }
 
 fn finding(group: &pb::StatementGroup, command: &str) -> Finding {

@@ -34,7 +34,11 @@ fn finished(answers: Vec<(&str, Result<MirrorResult, String>)>) -> Mirror {
 }
 
 fn item(mirror: &Mirror) -> Item {
-    mirror.checklist_item(&TaskName::parse("shop").unwrap(), UnixMillis(60_000))
+    mirror.verdict(&shop(), None).into_item(UnixMillis(60_000))
+}
+
+fn shop() -> TaskName {
+    TaskName::parse("shop").unwrap()
 }
 
 #[test]
@@ -89,4 +93,28 @@ fn what_was_not_tried_lowers_the_share_and_is_never_ok() {
     let idle = item(&finished(vec![("a", Ok(result(Vec::new())))]));
     assert_eq!((idle.severity(), idle.evidence), (Some(Severity::NotChecked), None));
     assert_eq!(item(&finished(vec![("a", Ok(result(vec![query(1, 60, 100, 100)])))])).severity(), None);
+}
+
+#[test]
+fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without_it() {
+    let running = |digest: MirrorDigest| {
+        let mut measurements = Measurements::default();
+        measurements.record("a", "a", Ok(result(vec![digest])));
+        let mirror = Mirror::new(1, UnixMillis(0), Duration::from_secs(600), CancellationToken::new());
+        mirror.update(&measurements, Duration::ZERO);
+        mirror
+    };
+    let first = running(failing(1, "UPDATE t SET a = ?", 3, 1142));
+    let bytes = first.verdict_to_store(&shop(), None).unwrap().encode("db2:3306");
+    assert_eq!(Verdict::decode(&bytes, "db3:3306"), None);
+    let stored = Verdict::decode(&bytes, "db2:3306");
+    assert_eq!(stored, Some(first.verdict(&shop(), stored.as_ref())));
+    assert_eq!(first.verdict_to_store(&shop(), stored.as_ref()), None);
+
+    let severity = |mirror: Mirror| mirror.verdict(&shop(), stored.as_ref()).into_item(UnixMillis(0)).severity();
+    assert_eq!(severity(running(query(2, 20, 100, 100))), Some(Severity::Blocks));
+    assert_eq!(severity(finished(Vec::new())), Some(Severity::Blocks));
+    let clean = finished(vec![("a", Ok(result(vec![query(2, 20, 100, 100)])))]);
+    assert!(clean.verdict_to_store(&shop(), stored.as_ref()).is_some());
+    assert_eq!(severity(clean), None);
 }
