@@ -8,12 +8,11 @@ use std::{
     time::Duration,
 };
 
-use dm_statement::mirror::{Decision, Method, Trial};
+use dm_statement::mirror::{Decision, Trial};
 use tokio::sync::{OwnedSemaphorePermit, mpsc::UnboundedSender};
 
 use crate::{
     catalog::Rules,
-    limits::MAX_SOURCE_LATENCY,
     state::Setup,
     tap::{Call, Input},
 };
@@ -64,10 +63,6 @@ fn work(call: &Call, rules: &mut Rules) -> Work {
     let setup = call.state.setup(rules);
     let adapted = call.is_set.then(|| call.state.adapt(sql));
     match rules.decide(adapted.as_deref().unwrap_or(sql), database, &setup.settings) {
-        Decision::Send(trial) if *trial.method() == Method::Read && call.latency > MAX_SOURCE_LATENCY => {
-            let limit_ms = MAX_SOURCE_LATENCY.as_millis();
-            Work::Untried(format!("the query took more than {limit_ms} ms in the source, and could delay replication"))
-        }
         Decision::Send(trial) => Work::Send { trial, setup, source_latency: call.latency },
         Decision::Unrelated => Work::Unrelated,
         Decision::Untried(reason) => Work::Untried(reason.to_string()),

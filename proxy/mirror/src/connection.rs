@@ -20,7 +20,7 @@ use dm_statement::mirror::{Method, Trial};
 use futures::FutureExt as _;
 use tokio::time::{Instant, timeout};
 
-use crate::limits::{KILL_AFTER, TIME_LIMIT};
+use crate::limits::{KILL_AFTER, MAX_SOURCE_LATENCY, TIME_LIMIT};
 
 /// `ER_SORT_ABORTED` of MySQL 5.7, `ER_LOCK_WAIT_TIMEOUT`, `ER_QUERY_INTERRUPTED`, and the time limits of MariaDB and MySQL.
 const ER_STOPPED: [u16; 5] = [1028, 1205, 1317, 1969, 3024];
@@ -78,6 +78,19 @@ pub(crate) enum Broken {
     Lost,
     #[error("the target refuses a setting that the mirror needs: error {0}")]
     Unsafe(u16),
+}
+
+impl Outcome {
+    /// What it says about a statement that took `source_latency` in the source.
+    pub(crate) fn after(self, source_latency: Duration) -> Self {
+        if !matches!(self, Self::TimedOut) || source_latency <= MAX_SOURCE_LATENCY {
+            return self;
+        }
+        let (source_ms, target_ms) = (MAX_SOURCE_LATENCY.as_millis(), TIME_LIMIT.as_millis());
+        Self::Untried(format!(
+            "the query took more than {source_ms} ms in the source, and was stopped after {target_ms} ms in the target"
+        ))
+    }
 }
 
 impl Connection {
@@ -267,5 +280,18 @@ fn outcome_of(error: Option<ErrorPacket>) -> Outcome {
         None => Outcome::Accepted,
         Some(error) if ER_STOPPED.contains(&error.code) => Outcome::Untried(Broken::Killed.to_string()),
         Some(error) => Outcome::Refused(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_timeout_of_a_query_that_was_slow_in_the_source_says_nothing() {
+        assert!(matches!(Outcome::TimedOut.after(MAX_SOURCE_LATENCY), Outcome::TimedOut));
+        assert!(matches!(Outcome::TimedOut.after(TIME_LIMIT), Outcome::Untried(_)));
+        let error = ErrorPacket { code: 1064, state: None, message: String::new() };
+        assert!(matches!(Outcome::Refused(error).after(TIME_LIMIT), Outcome::Refused(_)));
     }
 }

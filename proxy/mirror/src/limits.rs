@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) const TIME_LIMIT: Duration = Duration::from_millis(300);
 /// The server's limit does not cover PREPARE and EXPLAIN everywhere, and TiDB checks it only now and then.
 pub(crate) const KILL_AFTER: Duration = Duration::from_millis(350);
-/// A read that was slower in the source is not sent, because reaching [`TIME_LIMIT`] would say nothing about the target.
+/// If a read was slower in the source, reaching [`TIME_LIMIT`] does not show that the target takes twice as long.
 pub(crate) const MAX_SOURCE_LATENCY: Duration = Duration::from_millis(150);
 /// After this time, the mirror starts no statement until all of its statements have ended.
 pub(crate) const PAUSE_EVERY: Duration = Duration::from_millis(400);

@@ -224,7 +224,10 @@ impl Shared {
                 Work::Unrelated => self.count(Tally::add_unrelated),
                 Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
                 Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup)).await {
-                    Ok(outcome) => self.count(|tally| tally.add(&trial, &setup, source_latency, outcome)),
+                    Ok(outcome) => {
+                        let outcome = outcome.after(source_latency);
+                        self.count(|tally| tally.add(&trial, &setup, source_latency, outcome));
+                    }
                     Err(Failure::Refused(reason)) => self.count(|tally| tally.add_gap(reason, setup.identity.user())),
                     Err(failure @ (Failure::Unavailable(_) | Failure::Broken(_))) => {
                         self.count(|tally| tally.add_gap(failure.to_string(), String::new()));

@@ -118,3 +118,12 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
     assert!(clean.verdict_to_store(&shop(), stored.as_ref()).is_some());
     assert_eq!(severity(clean), None);
 }
+
+#[test]
+fn a_query_that_reaches_the_time_limit_is_slower_and_counts_as_tried() {
+    // The slowest query whose timeouts count, with both latencies as a proxy's histogram rounds them.
+    let stopped = MirrorDigest { timeouts: 3, ..query(1, 3, 147_456, 294_912) };
+    let report = finished(vec![("a", Ok(result(vec![stopped])))]).to_message(Detail::Causes);
+    assert_eq!((report.digests[0].slower, report.digests[0].errors), (true, 0));
+    assert_eq!((report.tried_percent, report.gaps.len()), (100, 0));
+}
