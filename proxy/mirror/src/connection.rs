@@ -24,6 +24,9 @@ use crate::limits::{KILL_AFTER, MAX_SOURCE_LATENCY, TIME_LIMIT};
 
 /// `ER_SORT_ABORTED` of MySQL 5.7, `ER_LOCK_WAIT_TIMEOUT`, `ER_QUERY_INTERRUPTED`, and the time limits of MariaDB and MySQL.
 const ER_STOPPED: [u16; 5] = [1028, 1205, 1317, 1969, 3024];
+/// `ER_SERVER_SHUTDOWN`, `ER_CONNECTION_KILLED` and `ER_CLIENT_INTERACTION_TIMEOUT`. A server sends them as it closes the
+/// connection, even an idle one, so they say nothing about the statement.
+const ER_CLOSING: [u16; 3] = [1053, 1927, 4031];
 /// `ER_XAER_DUPID`: another connection of a mirror is trying XA START, so the server supports it.
 const ER_XID_IN_USE: u16 = 1440;
 /// For a KILL, and for the last packet of a connection.
@@ -259,7 +262,7 @@ impl Connection {
     async fn send(&mut self, command: Command<'_>) -> Result<Result<Table, ErrorPacket>, Broken> {
         let mut exchange = pin!(trial::send(&mut self.stream, command));
         if let Ok(reply) = timeout(KILL_AFTER, exchange.as_mut()).await {
-            return reply.map_err(|_| Broken::Lost);
+            return answer_of(reply);
         }
         // An account may kill its own connections without any privilege.
         let Ok(mut killer) = self.server.sessions.connect(&self.identity, self.server.side).await else {
@@ -275,6 +278,16 @@ impl Connection {
     }
 }
 
+fn answer_of(
+    reply: Result<Result<Table, ErrorPacket>, dm_proxy_protocol::Error>,
+) -> Result<Result<Table, ErrorPacket>, Broken> {
+    match reply {
+        Ok(Err(error)) if ER_CLOSING.contains(&error.code) => Err(Broken::Lost),
+        Ok(answer) => Ok(answer),
+        Err(_) => Err(Broken::Lost),
+    }
+}
+
 fn outcome_of(error: Option<ErrorPacket>) -> Outcome {
     match error {
         None => Outcome::Accepted,
@@ -286,6 +299,12 @@ fn outcome_of(error: Option<ErrorPacket>) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_error_with_which_a_server_closes_an_idle_connection_is_no_refusal() {
+        let answer = |code| answer_of(Ok(Err(ErrorPacket { code, state: None, message: String::new() })));
+        assert!(matches!((answer(4031), answer(1142)), (Err(Broken::Lost), Ok(Err(_)))));
+    }
 
     #[test]
     fn only_the_timeout_of_a_query_that_was_slow_in_the_source_says_nothing() {
