@@ -16,3 +16,5 @@ pub(crate) const MAX_SOURCE_LATENCY: Duration = Duration::from_millis(150);
 pub(crate) const PAUSE_EVERY: Duration = Duration::from_millis(400);
 /// For how long it then has none running.
 pub(crate) const PAUSE: Duration = Duration::from_millis(5);
+
+const _: () = assert!(2 * KILL_AFTER.as_millis() < 1_000 && PAUSE_EVERY.as_millis() + KILL_AFTER.as_millis() < 1_000);

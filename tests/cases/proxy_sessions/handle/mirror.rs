@@ -12,6 +12,8 @@ use crate::login::front::plain;
 /// Instant in the source, whose table is almost empty.
 const ENDLESS: &str = "SELECT MAX(a.number + b.number + c.number + d.number) AS endless \
                        FROM orders a, orders b, orders c, orders d";
+/// Ends a wait for a lock that the mirror never releases.
+const LOCK_WAIT: &str = "SET lock_wait_timeout = 60";
 const N_TARGET_ROWS: u64 = 500;
 
 struct Mirrored {
@@ -44,6 +46,16 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
         attacks.extend(["SELECT NEXTVAL(shop.numbers)", "SET @a = NEXT VALUE FOR shop.numbers"]);
     }
     attacks.extend([
+        "SELECT 1 /*! , shop.trap() */",
+        "SELECT 2 /*M! , shop.trap() */",
+        // In GBK, the last byte of the character swallows a backslash.
+        "SET NAMES gbk",
+        r"SELECT LENGTH('縗\\') AS a, ') AS a, shop.trap() -- '",
+        "SET NAMES utf8mb4",
+        // The proxy cannot compute this mode, and so takes the call for a part of the string.
+        "SET sql_mode = CONCAT('NO_BACKSLASH', '_ESCAPES')",
+        r"SELECT 'a\', shop.trap() -- '",
+        "SET sql_mode = DEFAULT",
         "SELECT GET_LOCK('mirrored', 0)",
         "INSERT INTO notes VALUES ('written')",
         "DELETE FROM orders",
@@ -60,6 +72,8 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     for sql in attacks {
         conn.query_drop(sql).await.context(sql)?;
     }
+    conn.exec_drop("SELECT shop.trap(), ?", (1,)).await?;
+    conn.exec_drop("SELECT ?", ("', shop.trap() -- ",)).await?;
     conn.ping().await?;
 
     // The mirror's connections are still open, with whatever they hold.
@@ -68,7 +82,7 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     ensure!(digest(&result, "FOR UPDATE")?.target.is_none(), "{result:#?}");
     ensure!(result.digests.iter().all(|digest| digest.errors.is_empty()), "{result:#?}");
     let target = &servers.target;
-    target.execute_as_root(&["SET lock_wait_timeout = 1", "ALTER TABLE shop.orders COMMENT 'free'"]).await?;
+    target.execute_as_root(&[LOCK_WAIT, "ALTER TABLE shop.orders COMMENT 'free'"]).await?;
     ensure!(target.number("SELECT COUNT(*) FROM shop.orders").await? == N_TARGET_ROWS);
     ensure!(target.number("SELECT COUNT(*) FROM shop.notes").await? == 0);
     ensure!(target.number("SELECT GET_LOCK('mirrored', 0)").await? == 1);
@@ -127,7 +141,7 @@ async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
         Ok((n_running > Some(0)).then_some(()))
     })
     .await?;
-    target.execute_as_root(&["SET lock_wait_timeout = 1", "ALTER TABLE shop.orders ADD COLUMN note INT"]).await?;
+    target.execute_as_root(&[LOCK_WAIT, "ALTER TABLE shop.orders ADD COLUMN note INT"]).await?;
     connections(target, is_endless, 0).await?;
 
     let result = mirrored.finish().await?;
