@@ -265,10 +265,11 @@ release: setup
 	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 	@ls $(addprefix $(CACHE)/target-package/release/,dm-master dm-worker dm-proxy dmctl)
 
-# A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
+# Every alert fires in a test. Then Prometheus watches a short demo, which fails if a query of deploy/grafana or deploy/prometheus has
+# no data. `make test-all` includes both; its demo is the test `the_demo_ends_well`.
 ## Test: Check the dashboards and alerts with Prometheus
 monitoring: setup build
-	@promtool test rules tests/prometheus/alerts.yml
+	@tests/prometheus/run.sh
 	@$(BIN)/dm-demo --rows 5000 --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/move/install.md.
