@@ -14,7 +14,7 @@ use dm_state::{Command, State, command::CasMeta};
 use crate::{error::Error, leader_state::LeaderState};
 
 /// Followed by the task's name. The value has the target's address in its first line, and then the ids, oldest first.
-const KEY_PREFIX: &str = "cutover/accepted/";
+const KEY_PREFIX: &str = "dm/cutover/accepted/";
 /// Beyond this number the oldest ids are forgotten, and their findings block again.
 const MAX_IDS: usize = 3_000;
 
