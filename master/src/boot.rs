@@ -201,7 +201,7 @@ impl RunningMaster {
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
         let no_threads = |error: std::io::Error| Error::Fatal { reason: format!("cannot start threads: {error}") };
-        let raft_threads = Threads::start("raft", N_RAFT_THREADS).map_err(no_threads)?;
+        let raft_threads = Threads::start_preferred("raft", N_RAFT_THREADS).map_err(no_threads)?;
         let (lanes, lane_threads) = Lanes::start().map_err(no_threads)?;
         let node = raft_threads.host(Box::pin(open_raft(&options))).await?;
         let context = Context::new(

@@ -15,7 +15,7 @@ use dm_runtime::{
     Shutdown, Tasks,
     metrics::Metrics,
     probes, serve, telemetry,
-    threads::Threads,
+    threads::{Threads, priority},
     tls::{self, Tls},
     token, version,
 };
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::{metrics::ProcessMetrics, priority, session, session::WorkerIdentity, signals, supervisor};
+use crate::{metrics::ProcessMetrics, session, session::WorkerIdentity, signals, supervisor};
 
 /// Runs a worker until shutdown is requested.
 ///

@@ -11,7 +11,6 @@ mod api;
 pub mod boot;
 pub mod flags;
 pub mod metrics;
-mod priority;
 mod proxy_certificates;
 pub mod session;
 mod signals;

@@ -3,6 +3,8 @@
 //! It has its own worker threads, timers, sockets and blocking pool, and lasts as long as its owner.
 //! [`isolated`](crate::isolated) does the same for the duration of one future.
 
+pub mod priority;
+
 use std::{io, panic::AssertUnwindSafe, sync::Arc, thread, time::Duration};
 
 use tokio::{
@@ -30,6 +32,14 @@ impl Threads {
     /// The operating system refuses threads or file descriptors.
     pub fn start(name: &str, n_threads: usize) -> io::Result<Self> {
         build(name, n_threads).map(Self::of)
+    }
+
+    /// As [`Self::start`], but each thread [raises its priority](priority::raise).
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_preferred(name: &str, n_threads: usize) -> io::Result<Self> {
+        build_with(Builder::new_multi_thread().on_thread_start(priority::raise), name, n_threads).map(Self::of)
     }
 
     /// As [`Self::start`]. Whenever a thread finds no task to run, it notifies one waiter of `idle`.

@@ -132,6 +132,7 @@ impl LogWriter {
         let samples = Arc::new(Mutex::new(WriteSamples::default()));
         let mut state = WriterState { database, medium, acked, cache, samples: Arc::clone(&samples), failed: None };
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
+            dm_runtime::threads::priority::raise();
             while let Ok(first) = queue.recv() {
                 let mut batch = vec![first];
                 while batch.len() < MAX_JOBS {

@@ -1,4 +1,4 @@
-//! Raises the scheduling priority of a thread, so that hundreds of runnable subtasks do not starve it (ADR 91).
+//! Raises the scheduling priority of a thread, so that hundreds of runnable threads do not starve it (ADR 91).
 
 use rustix::process::setpriority_process;
 use tracing::debug;
@@ -7,7 +7,7 @@ use tracing::debug;
 const NICE: i32 = -15;
 
 /// Raises the calling thread's priority if the process is allowed to. Threads that it starts later inherit the priority.
-pub(crate) fn raise() {
+pub fn raise() {
     // Only Linux has a nice value for each thread.
     if cfg!(target_os = "linux")
         && let Err(error) = setpriority_process(None, NICE)
