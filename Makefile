@@ -16,7 +16,7 @@ BIN := $(CARGO_TARGET_DIR)/debug
 BUILD_OPTIMISED = CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release \
 	--config "target.$$(rustc --print host-tuple).lz4.rustc-link-lib=[]" -p dm-master -p dm-worker -p dm-proxy -p dmctl
 
-.PHONY: monitoring package package-test
+.PHONY: monitoring package package-test kubernetes-test
 .PHONY: demo jepsen test test-all test-ci verify deny fix bench bench-ha release fuzz setup build sim matrix soak
 
 # A line `## Group: text` directly above a target describes it. `make help` fails if a target has none.
@@ -320,3 +320,9 @@ publish:
 ## Release: Install and upgrade the packages under a running task
 package-test: $(if $(PROGRAMS),,release)
 	@tests/deploy/run.sh $(PACKAGED)
+
+# The Helm chart on a real node, with the programs of `make build` or those in the folder PROGRAMS. Needs root and cgroup v1, and changes
+# no setting of this machine's kernel. docs/reference/tested.md.
+## Release: Migrate a database with the Helm chart on a real kubelet
+kubernetes-test: $(if $(PROGRAMS),setup,build)
+	@tests/deploy/kubernetes.sh $(or $(PROGRAMS),$(BIN))

@@ -2,7 +2,8 @@
 # Gets a database server of a given version into CACHE/servers/VERSION and prints that folder:
 #
 #   get.sh mariadb-10.5 | mariadb-10.11 | mariadb-11.8 | mysql-5.7 | mysql-8.0 | mysql-8.4 | mysql-9.7
-#   get.sh kubernetes     (helm, kubectl, etcd and the control plane, in root/bin)
+#   get.sh kubernetes     (helm, kubectl, etcd, the control plane and the kubelet, in root/bin)
+#   get.sh coredns        (the DNS server of Kubernetes, in root/bin)
 #   get.sh seaweedfs      (the S3 server, as root/bin/weed)
 #
 # The folder has `server` and `binlog`, which run the server and the tool that prints binlogs, and `data`, an initialised data
@@ -195,6 +196,7 @@ mysql-8.0) conda_mysql mysql-server=8.0.33 mysql-client=8.0.33 ;;
 mysql-8.4) conda_mysql 'mysql-server=8.4' 'mysql-client=8.4' ;;
 mysql-9.7) unpacked_mysql sid ;;
 kubernetes) from_conda kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd ;;
+coredns) from_conda coredns ;;
 seaweedfs) from_conda seaweedfs=4.18 ;;
 *) cannot "is none of the versions at the top of $0" ;;
 esac
