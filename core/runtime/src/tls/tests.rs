@@ -120,21 +120,21 @@ async fn a_client_of_another_name_is_not_let_in() {
 #[tokio::test]
 async fn renewed_files_take_effect_and_broken_ones_do_not() {
     let (folder, _, tls) = identity("us");
-    let before = tls.configs();
+    let before = tls.configs().0.unwrap();
     let look = |tls: &Tls| {
         let mut state = tls.inner.state.lock().unwrap();
         state.looked -= LOOK_PERIOD;
         drop(state);
-        tls.configs()
+        tls.configs().0.unwrap()
     };
-    assert!(Arc::ptr_eq(&look(&tls).0, &before.0), "nothing changed");
+    assert!(Arc::ptr_eq(&look(&tls), &before), "nothing changed");
 
     fs::write(folder.path().join("cert.pem"), "no certificate").unwrap();
-    assert!(Arc::ptr_eq(&look(&tls).0, &before.0), "a broken file leaves the old one in force");
+    assert!(Arc::ptr_eq(&look(&tls), &before), "a broken file leaves the old one in force");
 
     let renewed = Authority::create(&folder.path().join("ca.pem"));
     renewed.sign(folder.path(), "us");
-    assert!(!Arc::ptr_eq(&look(&tls).0, &before.0), "renewed files are used");
+    assert!(!Arc::ptr_eq(&look(&tls), &before), "renewed files are used");
     let (addr, _shutdown) = server(tls.clone()).await;
     assert!(status(addr, &tls).await.unwrap().contains("Release Version: v"));
 }
@@ -145,7 +145,7 @@ async fn a_silent_peer_is_not_waited_for() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let _silent = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (stream, _) = listener.accept().await.unwrap();
-    let waited = limited(Duration::from_millis(20), TlsAcceptor::from(tls.configs().0).accept(stream)).await;
+    let waited = limited(Duration::from_millis(20), TlsAcceptor::from(tls.configs().0.unwrap()).accept(stream)).await;
     assert_eq!(waited.unwrap_err().kind(), io::ErrorKind::TimedOut);
 }
 
