@@ -1,6 +1,7 @@
 //! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
 
 pub(super) mod comparison;
+pub(super) mod mirror;
 
 use dm_config::TaskConfig;
 use dm_cutover::{
@@ -152,7 +153,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &review.update, &proxies)).await?,
     );
     if migration.options.rollback.is_none() {
-        items.extend(super::statements::mirror::checklist_item(status.leading, migration));
+        items.extend(mirror::checklist_item(status.leading, migration));
     }
     items.sort_by_key(|item| item.topic);
     let running =

@@ -4,18 +4,18 @@
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use dm_cutover::{Migration, checklist, proof::TaskStatus};
-use dm_cutover_machine::{EventRefusal, Options, checklist::Item};
-use dm_model::{TaskName, error::Chain};
+use dm_cutover_machine::{EventRefusal, Options};
+use dm_model::TaskName;
 use dm_proto::{
     pb,
     proxy::{MirrorCatalog, MirrorOrder, MirrorRequest, MirrorResult, answer, question},
     state::State,
 };
 use dm_runtime::clock;
-use dm_state::{Command, Rejection, command::PutMeta, record::Proxy};
+use dm_state::{Rejection, record::Proxy};
 use dm_statement_check::{
     Detail,
-    mirror::{Measurements, Mirror, Verdict},
+    mirror::{Measurements, Mirror},
     mirror_catalog,
 };
 use futures::future::join_all;
@@ -28,13 +28,16 @@ use tracing::{info, warn};
 use crate::{
     api::{ApiError, StateView},
     context::Context,
-    cutover::{evaluation::LocalStatus, proxies::logins, requests::existing_task, run},
+    cutover::{
+        evaluation::{LocalStatus, mirror::store_verdict},
+        proxies::logins,
+        requests::existing_task,
+        run,
+    },
     error::Error,
     leader_state::{LeaderState, proxies::attached},
 };
 
-/// Followed by the task's name. The value is the last [`Verdict`]. Like an acceptance, it outlives `stop-task`.
-const KEY_PREFIX: &str = "dm/mirror/";
 const DEFAULT_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(7 * 86_400);
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);
@@ -106,31 +109,6 @@ pub(crate) fn get(
     let detail = if request.with_statements { Detail::Statements } else { Detail::Causes };
     let mirror = view.leading().and_then(|leading| leading.mirrors.last(&task)).map(|last| last.to_message(detail));
     Ok(pb::MirrorResponse { result: true, msg: view.note(), mirror })
-}
-
-/// The item Mirror, from this leader's last mirror or else a former leader's. `None` if the target was never mirrored.
-pub(crate) fn checklist_item(leading: &LeaderState, migration: &Migration) -> Option<Item> {
-    let stored = stored_verdict(leading, migration);
-    let own = leading.mirrors.last(&migration.task).map(|mirror| mirror.verdict(&migration.task, stored.as_ref()));
-    own.or(stored).map(|verdict| verdict.into_item(clock::wall()))
-}
-
-fn stored_verdict(leading: &LeaderState, migration: &Migration) -> Option<Verdict> {
-    let state = leading.cluster.local();
-    Verdict::decode(&state.meta(&key(&migration.task))?.value, &migration.target.address())
-}
-
-async fn store_verdict(leading: &LeaderState, migration: &Migration, mirror: &Mirror) {
-    let stored = stored_verdict(leading, migration);
-    let Some(verdict) = mirror.verdict_to_store(&migration.task, stored.as_ref()) else { return };
-    let put = PutMeta { key: key(&migration.task), value: verdict.encode(&migration.target.address()) };
-    if let Err(error) = leading.propose(Command::PutMeta(put)).await {
-        warn!(task = %migration.task, error = %Chain(&error), "cannot store the mirror's verdict");
-    }
-}
-
-fn key(task: &TaskName) -> String {
-    format!("{KEY_PREFIX}{task}")
 }
 
 fn response(mirror: &Mirror) -> pb::MirrorResponse {
