@@ -23,27 +23,27 @@ pub(super) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
     // An earlier run in the same TiDB may have left it.
     env.target().execute_as_root(&["DROP USER IF EXISTS app"]).await?;
 
-    console.status("dmctl migrate copies a second database");
+    console.status("`dmctl migrate` copies a second database");
     migrate(env).await?;
     console.line("1. `dmctl migrate` has copied the database of an application that sells tickets, and replicates it.");
 
-    console.status("dmctl prepare creates the application's account");
+    console.status("`dmctl prepare` creates the application's account");
     dmctl(env, &["prepare", TASK, "--yes", "--admin=root"]).await?;
     console.line("2. `dmctl prepare tickets` has created its account in TiDB, with the same password and privileges.");
 
     console.status("starting dm-proxy");
     let application = Application::start(env.start_proxy(TASK).await?).await?;
     console.line(format!("   It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."));
-    console.status("dmctl mirror tries its statements in TiDB");
+    console.status("`dmctl mirror` tries its statements in TiDB");
     dmctl(env, &["mirror", TASK, "--for=5s"]).await?;
     console.line("3. `dmctl mirror tickets` has tried its statements in TiDB, which accepts them.");
 
-    console.status("dmctl cutover checks both servers, and moves the connections");
+    console.status("`dmctl cutover` checks both servers, and moves the connections");
     dmctl(env, &[&["cutover", TASK, ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
     console.line("4. `dmctl cutover tickets` has locked it out of the source, and moved its connections to TiDB.");
     wait_for_sale(env.target()).await?;
 
-    console.status("dmctl rollback compares all rows, and moves the connections back");
+    console.status("`dmctl rollback` compares all rows, and moves the connections back");
     dmctl(env, &[&["rollback", TASK, ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
     console
         .line("5. `dmctl rollback tickets` has written TiDB's new rows to the source, and moved the connections back.");
