@@ -240,7 +240,9 @@ mod tests {
         let welcome = Welcome { cluster_id: "c".to_owned(), ..Welcome::default() };
         let mut writer = SideWriter::new(store.clone(), welcome.clone());
         assert!(writer.update(status(Phase::Forwarding)));
-        assert_eq!(store.read(), Some(Stored { welcome: welcome.clone(), directive: DIRECTIVE }));
+        // Any directive of the leader is newer than a stored one.
+        let directive = Directive { revision: 0, ..DIRECTIVE };
+        assert_eq!(store.read(), Some(Stored { welcome: welcome.clone(), directive }));
 
         let mut successor = SideWriter::new(store.clone(), welcome);
         assert!(successor.update(Status::default()) && file.exists());

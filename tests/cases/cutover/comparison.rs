@@ -61,6 +61,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
         let name = format!("app.{name}");
         env.maria.execute(&[&table(&name, of), &format!("INSERT INTO {name} VALUES (1), (2), (3)")]).await?;
     }
+    create_account(env).await?;
     env.migrate("app", &["maria"], "", "table-ids: ['spread=scattered']").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("range of IDs for `app`.`existing`, so"), "{report}");
@@ -90,6 +91,7 @@ async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Resu
         "CREATE TABLE app.t (id TINYINT AUTO_INCREMENT, PRIMARY KEY (id) /*T![clustered_index] NONCLUSTERED */)";
     env.target.execute(&[database, table]).await?;
     env.maria.execute(&[database, table, "INSERT INTO app.t VALUES (1), (2), (3)"]).await?;
+    create_account(env).await?;
     env.migrate("app", &["maria"], "", "").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("column of `app`.`t`, so the first INSERT would fail"), "{report}");
@@ -97,5 +99,13 @@ async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Resu
     env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
     env.target.execute(&["INSERT INTO app.t VALUES (NULL)"]).await?;
     ensure!(env.target.number("SELECT COUNT(*) FROM app.t WHERE id > 3").await? == 1);
+    Ok(())
+}
+
+/// A cutover needs an account that its block can stop.
+async fn create_account(env: &Environment) -> Result<()> {
+    for server in [&env.maria, &env.target] {
+        server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT SELECT, INSERT ON app.* TO app"]).await?;
+    }
     Ok(())
 }

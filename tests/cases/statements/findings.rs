@@ -83,7 +83,7 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
     for sql in &report.findings[0].cause.commands {
         shop.pair.target.execute_as_root(&[sql]).await?;
     }
-    expect(&shop.check(&[shared]).await?, &[], &["locks, variables"])?;
+    expect(&shop.check(&[shared]).await?, &[], &["statements that take locks"])?;
     let mut reader = shop.pair.target.root().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop(shared.replace("users", "moved.users")).await?;
