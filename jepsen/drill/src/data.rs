@@ -72,7 +72,8 @@ pub fn statements(k: u64) -> Vec<String> {
     let mut statements = vec![
         "SET sql_log_bin = 0".to_owned(),
         format!("CREATE USER {APP_USER}@'127.0.0.1'"),
-        format!("GRANT SELECT, INSERT, UPDATE ON *.* TO {APP_USER}@'127.0.0.1'"),
+        // With a global grant, the cutover of the shop would have to move this account too.
+        format!("GRANT SELECT, INSERT, UPDATE ON `%\\_{k}`.* TO {APP_USER}@'127.0.0.1'"),
         "SET sql_log_bin = 1".to_owned(),
         format!("CREATE DATABASE bank_{k} CHARACTER SET utf8mb4"),
         format!(
