@@ -16,6 +16,7 @@ mod proxies;
 mod schema;
 mod settings;
 mod statistics;
+mod view_writes;
 
 use std::collections::BTreeSet;
 
@@ -72,7 +73,8 @@ pub struct Review {
 }
 
 /// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the target and will unlock.
-/// `is_set_by_sessions` says whether all recorded sessions set a variable by themselves.
+/// `is_set_by_sessions` says whether all recorded sessions set a variable by themselves. `covers_writes_to` says
+/// whether the item Statements has tried the application's writes to the view with this unqualified name.
 ///
 /// # Errors
 /// A server does not answer. A missing privilege is a finding.
@@ -81,14 +83,17 @@ pub async fn review(
     inventory: &Inventory,
     own_locks: &[Account],
     is_set_by_sessions: &(dyn Fn(&str) -> bool + Sync),
+    covers_writes_to: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Review> {
     migration.say("the comparison of schemas, objects, accounts and settings");
     let of_objects = async {
         // First, so that it notices every change that the review may have missed.
         let fingerprint = Fingerprint::take(migration, inventory).await?;
-        let objects = Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse)).await?;
+        let mut objects = Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse)).await?;
         let terms = Terms { own_locks, adopts: false, verified: &BTreeSet::new() };
         let accounts = Box::pin(Accounts::read(migration, inventory, &objects, terms)).await?;
+        let of_views = Box::pin(view_writes::review(migration, &objects, &accounts, covers_writes_to)).await?;
+        objects.findings.extend(of_views);
         Result::Ok((fingerprint, objects, accounts))
     };
     let of_tables = async {

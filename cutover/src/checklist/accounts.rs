@@ -15,6 +15,7 @@ use dm_cutover_rules::{
     writes::Scope as _,
 };
 use dm_model::{
+    TableName,
     human::{plural, short_list},
     privilege::{Databases, Duty},
 };
@@ -104,6 +105,11 @@ impl Accounts {
             0 => item,
             n_uncompared => item.with_evidence(format!("all but {}", plural(n_uncompared, "password"))),
         }
+    }
+
+    /// Whether an account of the application may write to this view of the target. True if the accounts are hidden.
+    pub(super) fn may_write_to(&self, view: &TableName) -> bool {
+        !self.hidden.is_empty() || self.plan.writable.contains(view)
     }
 
     /// The findings that the plan's statements do not remove.

@@ -90,6 +90,7 @@ pub(crate) struct Objects {
     pub(crate) definers: BTreeSet<String>,
     pub(crate) irreversible: Vec<String>,
     pub(crate) update: ObjectUpdate,
+    pub(crate) findings: Vec<Finding>,
     /// What the target lacks or has in an outdated version, in the order of creation.
     missing: Vec<Creation>,
     creatable: Vec<Creation>,
@@ -97,7 +98,6 @@ pub(crate) struct Objects {
     disabled_events: Vec<Object>,
     /// Empty if there are several sources, because they have no reverse task.
     restorations: Vec<Restoration>,
-    findings: Vec<Finding>,
     /// DM's user may not read all objects of a source.
     has_hidden: bool,
     round_trip: Duration,

@@ -58,6 +58,8 @@ pub(crate) enum ChecklistProblem {
     LackingDependencies { uses: String },
     #[error("DM's user cannot determine whether the target has {names}, which views or stored programs use")]
     UnseenDependencies { names: String },
+    #[error("TiDB refuses writes to views, and DM cannot determine whether the application writes to {views}")]
+    UnwritableViews { views: String },
     #[error("event {event} did not run at {due}, because it was disabled during the outage")]
     MissedEvent { event: TableName, due: String },
     #[error("cannot determine whether an event of {side} was due during the outage: {reason}")]
@@ -175,6 +177,10 @@ impl Coded for ChecklistProblem {
             Self::UnseenDependencies { .. } => {
                 (62102, "Grant the privileges in the target, or check the names yourself.")
             }
+            Self::UnwritableViews { .. } => (
+                62140,
+                "If the application only reads these views, accept this finding. Otherwise let it write to their tables. To find out, record a general log of the source for `dmctl check-statements TASK --log FILE`.",
+            ),
             Self::MissedEvent { .. } => {
                 (62105, "If this run must not be skipped, execute the event's statements once on the primary.")
             }

@@ -98,7 +98,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let throttles = throttles(&state, &migration.task);
     let proxied = status.leading.proxies.workloads(&state, &migration.task).await;
     let compares = migration.options.rollback == Some(Method::Compare);
-    let (statements, own_variables) = if compares {
+    let (statements, recorded) = if compares {
         (
             Item::new(Topic::Statements, "The application has run on the former source before.", Vec::new()),
             Default::default(),
@@ -106,10 +106,12 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     } else {
         dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await
     };
-    let is_set_by_sessions = |name: &str| own_variables.contains(name);
+    let is_set_by_sessions = |name: &str| recorded.is_set_by_sessions(name);
+    let covers_writes_to = |name: &str| recorded.covers_writes_to(name);
     // The statements take seconds, and the review's fingerprint notices only the DDL that follows it.
     let inventory = Box::pin(Inventory::read(migration)).await?;
-    let mut review = Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions)).await?;
+    let mut review =
+        Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions, &covers_writes_to)).await?;
     let key = status.context.secret_key.as_ref();
     let mut rollback_plan = if compares {
         // The repair knows how the two sides differed at the cutover, so only its verdict on the tables counts.

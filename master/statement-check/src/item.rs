@@ -10,7 +10,6 @@ use dm_model::{
     shell_word,
 };
 use dm_statement::verdict::{Count, Effect, Report};
-use dm_workload::Variables;
 
 use crate::{Job, Proxied, Request, Throttles, message::coverage};
 
@@ -42,7 +41,7 @@ impl Coded for StatementProblem {
 /// Checks the statements now, with the log of the task's `last` job if it had one. If this check fails, runs out
 /// of time, or compares less than that job did, the findings of that job still count.
 ///
-/// Also returns the variables that all recorded sessions set by themselves.
+/// Also returns the report, which is evidence for the items Settings and Objects.
 pub async fn checklist_item(
     migration: &Migration,
     inventory: &Inventory,
@@ -50,7 +49,7 @@ pub async fn checklist_item(
     throttles: Throttles,
     proxied: Proxied,
     last: Option<&Job>,
-) -> (Item, Variables) {
+) -> (Item, Report) {
     let request =
         Request { workload: last.and_then(|job| job.log.as_deref()), proxied, time_limit: TIME_LIMIT, throttles };
     let began = Instant::now();
@@ -89,7 +88,7 @@ pub async fn checklist_item(
         let calls = plural(report.total.n_calls, "recorded call");
         item = item.with_evidence(format!("{}% of {calls}", report.checked_percent()));
     }
-    (item, report.own_variables.unwrap_or_default())
+    (item, report)
 }
 
 /// Adds the findings of `earlier` that an incomplete check has not reached.

@@ -55,7 +55,8 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     migrate_library(env, "mysql", &env.mysql).await?;
     env.mysql.execute_as_root(&ACCOUNTS).await?;
     prepare(env).await?;
-    env.cutover("lib --dry-run", &[61543]).await?;
+    // The application may insert into the view `z_ids`, and the source records no statements.
+    env.cutover("lib --dry-run", &[61543, 62140]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;
     the_application_works(env).await
 }

@@ -114,3 +114,27 @@ async fn from_mysql_to_tidb_the_password_and_one_consent_suffice() -> Result<()>
     ensure!(env.json("prepare desk --dry-run").await?["complete"] == true);
     expect_no_password(env.folder.path())
 }
+
+/// MariaDB records no digests by default, so DM knows only the privileges until it gets a log.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn an_updatable_view_blocks_a_cutover_to_tidb_until_a_log_shows_that_it_is_only_read() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    migrate_desk(env, "maria", &env.maria, &["CREATE VIEW desk.fresh AS SELECT id, n FROM desk.ticket"]).await?;
+    let report = env.json("prepare desk --yes --admin root --passwords passwords --change-settings").await?;
+    ensure!(report["complete"] == true, "{report}");
+    let checklist = async || anyhow::Ok(env.json("cutover desk --accounts app --dry-run").await?.to_string());
+    let unrecorded = checklist().await?;
+    ensure!(unrecorded.contains("whether the application writes to `desk`.`fresh`\""), "{unrecorded}");
+
+    for (sql, is_refused) in [("UPDATE fresh SET n = 1 WHERE id = 1", true), ("SELECT n FROM fresh", false)] {
+        std::fs::write(
+            env.folder.path().join("general.log"),
+            format!("\t\t     7 Init DB\tdesk\n\t\t     7 Query\t{sql}\n"),
+        )?;
+        env.shown("check-statements desk --log general.log").await?;
+        let recorded = checklist().await?;
+        ensure!(!recorded.contains("writes to views") && recorded.contains("error 1288") == is_refused, "{recorded}");
+    }
+    Ok(())
+}

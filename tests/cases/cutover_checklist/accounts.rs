@@ -152,7 +152,7 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
 
     shop.target.execute_as_root(&["GRANT INSERT ON moved.orders TO app", "ALTER USER app IDENTIFIED BY 'new'"]).await?;
     let inventory = ok(Inventory::read(&back).await)?;
-    let review = ok(Box::pin(checklist::review(&back, &inventory, &own_locks, &|_| false)).await)?;
+    let review = ok(Box::pin(checklist::review(&back, &inventory, &own_locks, &|_| false, &|_| false)).await)?;
     ensure!(item(&review, Topic::Accounts).findings.iter().any(|finding| finding.code == DIFFERS));
     ensure!(ok(Box::pin(preparation.apply(&consent("new"))).await)?.is_complete());
     ensure!(write(shop.source, "new").await.is_err(), "the write block is lifted");

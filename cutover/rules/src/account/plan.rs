@@ -84,6 +84,9 @@ pub struct Plan {
     pub administrative: BTreeMap<String, String>,
     /// The accounts that reach the migrated databases only in the target, and that are not DM's.
     pub strangers: Vec<String>,
+    /// The migrated objects other than tables on which a compared account has INSERT, UPDATE or DELETE in a source, by
+    /// their names in the target.
+    pub writable: BTreeSet<TableName>,
 }
 
 /// One statement for the target.

@@ -122,6 +122,20 @@ fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
 }
 
 #[test]
+fn a_view_is_writable_by_a_privilege_on_it_or_on_its_database() {
+    for (grant, is_writable) in [
+        ("DELETE ON *.*", true),
+        ("INSERT ON `shop`.*", true),
+        ("UPDATE (`a`) ON `shop`.`v`", true),
+        ("SELECT ON `shop`.*", false),
+        ("INSERT ON `shop`.`t`", false),
+    ] {
+        let plan = Case::new(mysql(&[app(&[grant])]), catalog(Product::TiDb, &[])).plan();
+        assert_eq!(plan.writable.contains(&TableName::new("my_shop", "v")), is_writable, "{grant}");
+    }
+}
+
+#[test]
 fn only_the_grant_that_the_source_uses_is_copied() {
     let source = app(&["SELECT ON `sh%`.*", "INSERT ON `s_op`.*", "EXECUTE ON PROCEDURE `shop`.`buy`"]);
     for (product, privilege) in [(Product::MySql, "SELECT"), (Product::MariaDb, "INSERT")] {

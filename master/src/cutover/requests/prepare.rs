@@ -51,7 +51,7 @@ pub(crate) async fn prepare(
         Preparation { migration: &migration, own_locks: &own_locks, adoption, is_set_by_sessions: &|_| false };
     let mut preview = Box::pin(preparation.preview()).await.map_err(failed)?;
     // Reading the application's statements takes time, and matters only if a setting differs.
-    let mut own_variables = None;
+    let mut recorded = None;
     if !preview.settings.is_empty() {
         let status = LocalStatus { context, leading, task: &task };
         let inventory = Box::pin(Inventory::read(&migration)).await.map_err(failed)?;
@@ -59,12 +59,12 @@ pub(crate) async fn prepare(
         let proxied = leading.proxies.workloads(&state, &task).await;
         let check =
             dm_statement_check::checklist_item(&migration, &inventory, &status, throttles, proxied, last.as_deref());
-        own_variables = Some(Box::pin(check).await.1);
+        recorded = Some(Box::pin(check).await.1);
     }
-    let is_set_by_sessions = |name: &str| own_variables.as_ref().is_some_and(|variables| variables.contains(name));
+    let is_set_by_sessions = |name: &str| recorded.as_ref().is_some_and(|report| report.is_set_by_sessions(name));
     let preparation = Preparation { is_set_by_sessions: &is_set_by_sessions, ..preparation };
     if request.dry_run {
-        if own_variables.is_some() {
+        if recorded.is_some() {
             preview = Box::pin(preparation.preview()).await.map_err(failed)?;
         }
         return Ok(response(preview));

@@ -10,6 +10,7 @@ use dm_ddl::table::{Column, DataType, of_collation, print, standard_name};
 use crate::verdict::{
     Cause, Effect, Outcome, TablePair, TiDb, Unchecked,
     answer::{Aspect, Difference},
+    report::words,
     table_pair::ColumnPair,
     tidb::NOT_SUPPORTED,
 };
@@ -278,8 +279,4 @@ impl Diagnosis<'_> {
     fn columns(&self) -> impl Iterator<Item = ColumnPair<'_>> {
         self.tables.iter().flat_map(|it| it.columns())
     }
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
 }

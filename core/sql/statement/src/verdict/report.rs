@@ -1,5 +1,7 @@
 //! The result of a check. Only an [`Example`] has values of the application.
 
+use std::collections::BTreeSet;
+
 use dm_workload::Variables;
 
 /// What a check found, and how much of the workload it covers.
@@ -19,6 +21,10 @@ pub struct Report {
     pub gaps: Vec<Gap>,
     /// The variables that every session had set by itself when it used the task's tables. `None` without such a session.
     pub own_variables: Option<Variables>,
+    /// Some statements of the application were not recorded.
+    pub(super) has_unknown_statements: bool,
+    /// The words of the unchecked statements that may write, in lower case.
+    pub(super) untried_words: BTreeSet<String>,
 }
 
 /// An amount of workload. A kind is a statement without its values.
@@ -109,6 +115,18 @@ impl Report {
         }
     }
 
+    /// Whether all recorded sessions set this variable by themselves.
+    pub fn is_set_by_sessions(&self, variable: &str) -> bool {
+        self.own_variables.is_some_and(|variables| variables.contains(variable))
+    }
+
+    /// Whether the report would have a finding if the target refused the application's writes to the table or view with
+    /// this unqualified name: the application's statements were recorded, and no unchecked write mentions the name.
+    pub fn covers_writes_to(&self, name: &str) -> bool {
+        let is_mentioned = words(&name.to_lowercase()).all(|word| self.untried_words.contains(word));
+        self.checked.n_kinds > 0 && !self.has_unknown_statements && !is_mentioned
+    }
+
     /// The share of the calls that was checked, rounded down. 0 for an empty workload.
     pub fn checked_percent(&self) -> u32 {
         (u128::from(self.checked.n_calls) * 100).checked_div(self.total.n_calls.into()).unwrap_or(0) as u32
@@ -131,4 +149,9 @@ impl std::fmt::Debug for Example {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Example(..)")
     }
+}
+
+/// The identifiers and keywords of a [`Statement`]'s text.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
 }

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use dm_workload::Variables;
 
-use crate::verdict::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked};
+use crate::verdict::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked, report::words};
 
 const N_SHOWN: usize = 5;
 
@@ -67,6 +67,10 @@ impl Tally {
         // A plan says nothing about the answer.
         if let Some((reason, example)) = gap.filter(|_| causes.keys().all(|it| it.effect == Effect::FullScan)) {
             self.gaps.entry(reason).or_default().add(statement, example);
+            let text = statement.text.to_lowercase();
+            if words(&text).next() != Some("select") {
+                self.report.untried_words.extend(words(&text).map(str::to_owned));
+            }
         } else {
             self.report.checked.add(1, statement.n_calls);
             if is_compared {
@@ -81,6 +85,7 @@ impl Tally {
     /// Adds calls whose statements are not known. `n_calls` is 0 if their number is not known either.
     pub fn add_gap(&mut self, reason: Unchecked, n_calls: u64) {
         self.report.total.add(0, n_calls);
+        self.report.has_unknown_statements = true;
         self.gaps.entry(reason).or_default().count.add(0, n_calls);
     }
 
@@ -133,6 +138,30 @@ mod tests {
         tally.add(&Statement::default(), outcomes.map(|it| (it, Example::default())).into());
         let report = tally.into_report(Vec::new());
         assert_eq!((report.findings.len(), report.gaps.len(), report.checked.n_kinds), (1, 1, 0));
+    }
+
+    #[test]
+    fn writes_are_covered_unless_statements_are_unknown_or_an_unchecked_write_has_the_name() {
+        let recorded = || {
+            let mut tally = Tally::default();
+            for (text, outcome) in [
+                ("INSERT INTO orders VALUES (?)", Outcome::Accepted),
+                ("SELECT * FROM paid", Unchecked::NoValues.into()),
+                ("UPDATE `Open orders` SET n = (SELECT ?)", Unchecked::EvaluatedByTiDb.into()),
+            ] {
+                let statement = Statement { text: text.to_owned(), ..Statement::default() };
+                tally.add(&statement, vec![(outcome, Example::default())]);
+            }
+            tally
+        };
+        let report = recorded().into_report(Vec::new());
+        assert!(report.covers_writes_to("paid"));
+        assert!(!report.covers_writes_to("open Orders"));
+
+        let mut incomplete = recorded();
+        incomplete.add_gap(Unchecked::PreparedStatements, 1);
+        assert!(!incomplete.into_report(Vec::new()).covers_writes_to("paid"));
+        assert!(!Report::default().covers_writes_to("paid"));
     }
 
     #[test]

@@ -68,6 +68,11 @@ impl<'a> Planner<'a> {
             plan.administrative
                 .extend((!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))));
         }
+        for object in self.in_target.routes.objects.values().filter(|name| !self.target.tables.contains(*name)) {
+            if self.wanted.values().any(|wanted| wanted.logs_in && wanted.can_write_to(object)) {
+                plan.writable.insert(object.clone());
+            }
+        }
         let counterparts = self.wanted.iter().filter_map(|(name, wanted)| self.counterpart(name, wanted));
         let known: BTreeSet<String> = counterparts.map(Account::name).chain([PUBLIC.to_owned()]).collect();
         for account in self.target.catalog.accounts.iter().filter(|account| !known.contains(&account.name())) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::plan;
-use dm_model::Product;
+use dm_model::{Product, TableName};
 
 use super::{Destination, Origin, Request};
 use crate::account::{
@@ -68,7 +68,20 @@ pub(super) fn is_listed(locks: &[plan::Account], account: &Account) -> bool {
 
 impl Wanted<'_> {
     pub(super) fn can_write(&self) -> bool {
-        self.attainable.0.iter().any(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege))
+        self.writable_places().next().is_some()
+    }
+
+    /// A privilege on one column suffices. `object` has the target's name.
+    pub(super) fn can_write_to(&self, object: &TableName) -> bool {
+        self.writable_places().any(|place| match place {
+            Place::Database(name) => *name == object.schema,
+            Place::Object { name, .. } => name == object,
+        })
+    }
+
+    fn writable_places(&self) -> impl Iterator<Item = &Place> {
+        let rights = self.attainable.0.iter();
+        rights.filter(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege)).map(|right| &right.place)
     }
 
     fn merge(&mut self, other: Self) {
