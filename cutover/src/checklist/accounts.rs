@@ -131,6 +131,24 @@ impl Accounts {
         notes
     }
 
+    /// Sentences about what the plan's statements mean, for the operator who consents to them.
+    pub(super) fn consequences(&self) -> Vec<String> {
+        let Plan { narrowed, writers, .. } = &self.plan;
+        let mut notes = Vec::new();
+        if !narrowed.is_empty() {
+            let accounts = short_list(narrowed);
+            notes.push(format!("DM grants the `*.*` privileges of {accounts} only on the migrated databases."));
+        }
+        if !writers.is_empty() {
+            notes.push(format!(
+                "Once this plan is applied, {} can write to this server; `dmctl mirror` needs those privileges. Do not \
+                 connect the application to this server before it is the primary.",
+                short_list(writers)
+            ));
+        }
+        notes
+    }
+
     fn findings(&self, is_wanted: impl Fn(&Fault) -> bool) -> Vec<Finding> {
         let faults = self.plan.faults.iter().filter(|(_, fault)| is_wanted(fault));
         let findings = faults.map(|(account, fault)| self.finding(account.clone(), fault.clone()));

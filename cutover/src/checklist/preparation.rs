@@ -98,17 +98,15 @@ impl Preparation<'_> {
         let settings = BTreeSet::from_iter(open.flat_map(|finding| assignments(finding, &server)));
         findings.retain(|finding| !finding.is_among(accepted) && assignments(finding, &server).is_empty());
         let own_grants = migration.connect_target().await?.grants().await?;
-        let mut shown = Vec::from_iter(accounts.plan.changes.iter().map(|change| change.shown.clone()));
-        shown.dedup();
         Ok(Preview {
             server,
-            accounts: shown,
+            accounts: accounts.plan.changes.iter().map(|change| change.shown.clone()).collect(),
             objects: objects.changes,
             settings: Vec::from_iter(settings),
             passwords: accounts.plan.passwords.values().map(|(_, account)| plain_name(account)).collect(),
             lacks_privileges: !own_grants.can_administer_accounts(),
             findings,
-            notes: accounts.notes(),
+            notes: [accounts.consequences(), accounts.notes()].concat(),
             script: script::render(&accounts.plan.script()),
             plan: accounts.plan,
         })

@@ -52,6 +52,11 @@ impl Mark {
         format!("REVOKE SHOW VIEW ON {}.* FROM {account}", self.database())
     }
 
+    /// The mark as a plan shows it. A fingerprint would let the reader test guesses of the password.
+    pub(super) fn redacted(&self) -> Self {
+        Self { task: self.task.clone(), fingerprints: vec!["<fingerprint>".to_owned(); self.fingerprints.len()] }
+    }
+
     fn database(&self) -> String {
         quote_identifier(&[std::slice::from_ref(&self.task), self.fingerprints.as_slice()].concat().join(":"))
     }

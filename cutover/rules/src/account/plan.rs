@@ -16,7 +16,7 @@ use dm_cutover_machine::plan;
 use dm_model::TableName;
 
 use self::planner::Planner;
-use super::{Account, Catalog};
+use super::{Account, Catalog, mark::Mark};
 use crate::{routes::Routes, script::Section};
 
 /// Ends the statement that needs a password. It is a syntax error until the password replaces it.
@@ -87,6 +87,10 @@ pub struct Plan {
     /// The migrated objects other than tables on which a compared account has INSERT, UPDATE or DELETE in a source, by
     /// their names in the target.
     pub writable: BTreeSet<TableName>,
+    /// The changed accounts and roles that have privileges on data `ON *.*` in a source.
+    pub narrowed: BTreeSet<String>,
+    /// The changed accounts that can write to the target afterwards.
+    pub writers: BTreeSet<String>,
 }
 
 /// One statement for the target.
@@ -94,7 +98,7 @@ pub struct Plan {
 pub struct Change {
     /// Quoted.
     pub account: String,
-    /// The statement without password hashes, or a sentence that says what it does.
+    /// The statement without password hashes and their fingerprints. A comment may follow it.
     pub shown: String,
     pub condition: Condition,
     sql: String,
@@ -175,6 +179,16 @@ impl Change {
     /// For a statement without a secret.
     fn new(account: &str, sql: String) -> Self {
         Self { account: account.to_owned(), shown: sql.clone(), condition: Condition::None, sql }
+    }
+
+    fn marking(account: &str, mark: &Mark) -> Self {
+        let shown = format!("{} -- DM's mark; that database does not exist", mark.redacted().grant(account));
+        Self::new(account, mark.grant(account)).shown_as(shown)
+    }
+
+    fn unmarking(account: &str, mark: &Mark) -> Self {
+        let shown = format!("{} -- DM's former mark", mark.redacted().revoke(account));
+        Self::new(account, mark.revoke(account)).shown_as(shown)
     }
 
     fn shown_as(self, shown: String) -> Self {

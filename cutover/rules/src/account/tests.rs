@@ -94,7 +94,7 @@ impl Case {
     /// The statements as they are shown, without those for marks, and without the hosts.
     fn statements(&self) -> Vec<String> {
         let shown = self.plan().changes.into_iter().map(|change| change.shown.replace("@`%`", ""));
-        shown.filter(|line| !line.starts_with("--")).collect()
+        shown.filter(|line| !line.contains("`dm:")).collect()
     }
 
     /// The names of the variants.
@@ -119,6 +119,11 @@ fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
         ["CREATE USER `app` IDENTIFIED <as in the source>", r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]
     );
     assert_eq!(case.plan().administrative["`app`@`%`"], "PROCESS");
+    let Plan { narrowed, writers, .. } = case.plan();
+    assert_eq!([Vec::from_iter(narrowed), Vec::from_iter(writers)], [["`app`@`%`"], ["`app`@`%`"]]);
+
+    let reader = Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[])).plan();
+    assert!(reader.narrowed.is_empty() && reader.writers.is_empty());
 }
 
 #[test]
@@ -216,6 +221,8 @@ fn an_account_whose_hash_is_unusable_stays_locked_until_it_has_its_password() {
     let case = Case::new(mysql(&[account("app", SHA2, &["SELECT ON `shop`.*"])]), catalog(Product::TiDb, &[]));
     let plan = case.plan();
     assert_eq!(plan.changes[0].shown, "CREATE USER `app`@`%` ACCOUNT LOCK");
+    let mark = &plan.changes[1].shown;
+    assert!(mark.starts_with("GRANT SHOW VIEW ON `dm:") && mark.contains(":<fingerprint>`.* TO `app`"), "{mark}");
     let waiting = plan.changes.iter().filter(|change| change.condition == Condition::Password);
     assert_eq!(
         Vec::from_iter(waiting.map(|change| change.to_sql("'x'"))),

@@ -93,15 +93,16 @@ impl Credential<'_> {
     /// Creates or adopts the account, and marks it. It fails if somebody has taken the name meanwhile.
     pub(super) fn acquire(&self) -> Vec<Change> {
         let name = self.name;
-        let mark = |verb: &str, mark: Mark| self.change(mark.grant(name)).shown_as(format!("-- {verb} {name} as DM's"));
         match self.existing {
             // It keeps its own password until `align` sets the source's.
-            Some(_) if self.marks().is_empty() => vec![mark("adopt", Mark::new(self.request.task, Vec::new()))],
+            Some(_) if self.marks().is_empty() => {
+                vec![Change::marking(name, &Mark::new(self.request.task, Vec::new()))]
+            }
             Some(_) => Vec::new(),
             None if self.wanted.is_role => {
-                vec![self.change(format!("CREATE ROLE {name}")), mark("record", self.new_mark())]
+                vec![self.change(format!("CREATE ROLE {name}")), Change::marking(name, &self.new_mark())]
             }
-            None => vec![self.creation(), mark("record", self.new_mark())],
+            None => vec![self.creation(), Change::marking(name, &self.new_mark())],
         }
     }
 
@@ -174,10 +175,9 @@ impl Credential<'_> {
         let mut old = self.existing.map(|account| Mark::of(account, self.request.task)).unwrap_or_default();
         // `acquire` has just added that one.
         old.extend(self.marks().is_empty().then(|| Mark::new(self.request.task, Vec::new())));
-        let granted = (!old.contains(new)).then(|| new.grant(name));
-        let revoked = old.iter().filter(|mark| *mark != new).map(|mark| mark.revoke(name));
-        let shown = format!("-- record the password change of {name}");
-        granted.into_iter().chain(revoked).map(|sql| self.change(sql).shown_as(shown.clone())).collect()
+        let granted = (!old.contains(new)).then(|| Change::marking(name, new));
+        let revoked = old.iter().filter(|mark| *mark != new).map(|mark| Change::unmarking(name, mark));
+        granted.into_iter().chain(revoked).collect()
     }
 
     /// The clause that carries the source's password over, if the target can use its hash.

@@ -86,6 +86,13 @@ impl<'a> Planner<'a> {
             if let Some(wanted) = self.wanted.get(&name).filter(|_| faults.contains(&Fault::NeedsPassword)) {
                 plan.passwords.insert(name.clone(), (wanted.source_idx, wanted.account.clone()));
             }
+            if let Some(wanted) = self.wanted.get(&name).filter(|_| !changes.is_empty()) {
+                let is_global = |privilege: &String| privilege.ends_with(" ON *.*");
+                plan.narrowed
+                    .extend(wanted.source.elsewhere(wanted.account).iter().any(is_global).then(|| name.clone()));
+                let is_open = wanted.logs_in && !is_listed(self.target.own_locks, wanted.account);
+                plan.writers.extend((is_open && wanted.can_write()).then(|| name.clone()));
+            }
             plan.changes.extend(changes);
             plan.faults.extend(faults.into_iter().map(|fault| (name.clone(), fault)));
         }
@@ -296,7 +303,7 @@ impl<'a> Planner<'a> {
         let clause = "the source does not have it".to_owned();
         let grantee = Grantee { name: &name, existing: Some(account), reader: self.in_target, target: self.target };
         let mut changes = grantee.revoke_all();
-        changes.extend(marks.iter().map(|mark| Change::new(&name, mark.revoke(&name))));
+        changes.extend(marks.iter().map(|mark| Change::unmarking(&name, mark)));
         let fault = if marks.is_empty() && !self.request.adopts {
             changes.clear();
             Fault::Taken(clause)
