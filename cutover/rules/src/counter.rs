@@ -81,6 +81,13 @@ pub fn needs_force(create_sql: &str, numbered_by: NumberedBy) -> bool {
     })
 }
 
+/// Whether the IDs that TiDB skips at its restarts would soon overflow a table's AUTO_INCREMENT column, given TiDB's SHOW
+/// CREATE TABLE.
+pub fn has_few_ids(create_sql: &str) -> bool {
+    let mode = if create_sql.contains(UNCACHED) { IdMode::MySql } else { IdMode::Cached };
+    AutoIncrement::parse(create_sql).is_some_and(|counter| counter.is_nearly_exhausted(mode.n_skipped_ids()))
+}
+
 /// What the ID cache of a table in TiDB means for the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cache {

@@ -28,6 +28,8 @@ pub(crate) enum ChecklistProblem {
         "the IDs that TiDB has cached exceed the AUTO_INCREMENT column of {tables}, so the first INSERT would fail"
     )]
     CachedIdsOverflow { tables: String },
+    #[error("TiDB skips thousands of IDs at each restart, which can overflow the AUTO_INCREMENT column of {tables}")]
+    FewIds { tables: String },
     #[error("cannot compare the definitions of {tables}")]
     UnparsedTables { tables: String },
     #[error("the cutover cannot create {objects}")]
@@ -137,6 +139,10 @@ impl Coded for ChecklistProblem {
             Self::CachedIdsOverflow { .. } => (
                 62381,
                 "Add `TABLE=mysql` to the task's `table-ids`, and run `table copy` for the table. Or widen the column in the target.",
+            ),
+            Self::FewIds { .. } => (
+                62382,
+                "If the application inserts into these tables, widen the column in the source, together with the columns that refer to it.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (

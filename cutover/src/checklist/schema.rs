@@ -6,7 +6,7 @@ use dm_config::db::DbConfig;
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_cutover_rules::{
     Dialects,
-    counter::Cache,
+    counter::{Cache, has_few_ids},
     schema::{self, SchemaDifference, Shard, ShownTable},
     script::Section,
 };
@@ -132,6 +132,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     }));
     if comparison.target.product == Product::TiDb {
         findings.extend(cached_ids(migration, inventory));
+        findings.extend(few_ids(migration, inventory));
     }
     let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
     let mut item = Item::new(Topic::Schema, summary, findings);
@@ -164,6 +165,14 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
         findings.push(ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning));
     }
     findings
+}
+
+/// The warning for tables of TiDB whose AUTO_INCREMENT column a few restarts would overflow.
+fn few_ids(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
+    let tables = inventory.tables.values().filter(|table| !migration.skips(&table.name));
+    let narrow = tables.filter(|table| table.create_sql.as_deref().is_some_and(has_few_ids));
+    let names = Vec::from_iter(narrow.map(|table| &table.name));
+    (!names.is_empty()).then(|| ChecklistProblem::FewIds { tables: short_list(&names) }.finding(Severity::Warning))
 }
 
 /// The target tables that have a route's `shard-column`, by its name.

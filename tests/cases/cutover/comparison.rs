@@ -65,6 +65,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
     env.migrate("app", &["maria"], "", "table-ids: ['spread=scattered']").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("range of IDs for `app`.`existing`, so"), "{report}");
+    ensure!(report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`\""), "{report}");
     env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
 
     for (name, _) in tables {
