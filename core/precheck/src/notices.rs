@@ -40,13 +40,15 @@ fn by_kind(mut objects: Vec<(String, TableName)>, severity: CheckState) -> impl 
     }
     kinds.into_iter().rev().map(move |(kind, names)| {
         let subject = human::inflected(names.len(), &format!("{kind} is"), &format!("{kind}s are"));
-        Finding::new(severity, format!("{subject} not replicated: {}", human::list(names))).with_instruction(
-            if severity == CheckState::Success {
-                "The rows that they write are replicated. `dmctl cutover` creates these objects in the target."
-            } else {
-                "Create them in the target after the copy."
-            },
-        )
+        let instruction = match kind.as_str() {
+            _ if severity != CheckState::Success => format!("Create {kind}s in the target after the copy."),
+            "trigger" | "event" => {
+                format!("DM replicates the rows that {kind}s write. `dmctl cutover` creates {kind}s in the target.")
+            }
+            _ => format!("`dmctl prepare` creates {kind}s in the target."),
+        };
+        Finding::new(severity, format!("{subject} not replicated: {}", human::list(names)))
+            .with_instruction(instruction)
     })
 }
 

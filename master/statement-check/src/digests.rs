@@ -15,7 +15,7 @@ const DIGESTS: &str = "performance_schema.events_statements_summary_by_digest";
 pub(crate) async fn read(source: &Source, server: &mut Inspector, tally: &mut Tally) -> Result<Workload> {
     let (mut workload, id) = (Workload::default(), source.id().to_string());
     if !server.is_on("performance_schema").await? {
-        tally.add_gap(Unchecked::NoDigests { source: id }, 0);
+        tally.add_gap(Unchecked::PerformanceSchemaOff { source: id }, 0);
         return Ok(workload);
     }
     if server.try_execute(&format!("SELECT 1 FROM {DIGESTS} LIMIT 0"), "read the statement digests").await?.is_some() {

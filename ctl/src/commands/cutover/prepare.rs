@@ -38,7 +38,9 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
     let may_change_settings = !response.setting_changes.is_empty() && (args.change_settings || is_interactive);
     if !args.dry_run && (has_changes || may_change_settings) {
         out::complain(&format!("{}\n\n", page.preparation(&response, Moment::Before, &[])));
-        ensure!(args.yes || is_interactive, "nothing was changed; add --yes to apply this plan");
+        let omits_settings = !response.setting_changes.is_empty() && !args.change_settings;
+        let for_settings = if omits_settings { ", and --change-settings to change the settings too" } else { "" };
+        ensure!(args.yes || is_interactive, "nothing was changed; add --yes to apply this plan{for_settings}");
         if is_interactive {
             ensure!(!has_changes || agrees("Type yes to apply this plan")?, "nothing was changed");
             if may_change_settings && !args.change_settings {

@@ -11,6 +11,9 @@ const BY_HAND: &str = "Try them in the target yourself.";
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unchecked {
     EmptyWorkload,
+    PerformanceSchemaOff {
+        source: String,
+    },
     NoDigests {
         source: String,
     },
@@ -51,6 +54,10 @@ impl Unchecked {
             Self::EmptyWorkload => (
                 "The workload has no statement on the task's tables",
                 "Use the application and check again, or pass a general or slow log with --log.",
+            ),
+            Self::PerformanceSchemaOff { source } => (
+                &format!("performance_schema is off in source {source}, so it records no statements"),
+                &format!("{USE_LOG} Or set performance_schema = ON in the source's configuration, and restart it."),
             ),
             Self::NoDigests { source } => {
                 (&format!("The performance_schema of source {source} records no statements"), USE_LOG)

@@ -82,7 +82,7 @@ impl Credential<'_> {
         let Some(account) = self.existing.filter(|_| !self.wanted.is_role) else { return Vec::new() };
         let is_open = account.can_log_in() || is_listed(self.target.own_locks, account);
         let clauses = [
-            (self.password() == Password::Differs, "its password is another one, has expired or cannot be used"),
+            (self.password() == Password::Differs, self.password_fault(account)),
             (self.has_other_tls(account), "it has another REQUIRE clause"),
             (self.must_unlock(account), "it is locked"),
             (is_open && !self.wanted.logs_in, "it can log in, but is locked or expired in the source"),
@@ -144,6 +144,22 @@ impl Credential<'_> {
         let Some(account) = self.existing.filter(|_| is_due) else { return Vec::new() };
         let fingerprints = [self.wanted.account, account].map(|account| account.login().fingerprint());
         self.replace_marks(&Mark::new(self.request.task, fingerprints.to_vec()))
+    }
+
+    /// The clause for the target's `account` if its password [differs](Password::Differs).
+    fn password_fault(&self, account: &Account) -> &'static str {
+        let login = account.login();
+        if login.is_expired {
+            "its password has expired"
+        } else if !self.target.plugins.contains(&login.plugin) {
+            "clients cannot log in with its authentication plugin"
+        } else if login.has_empty_password() || login.hash == NO_PASSWORD.as_bytes() {
+            "it has no password"
+        } else if self.request.adopts {
+            "its password may differ from the source's"
+        } else {
+            "its password differs from the source's"
+        }
     }
 
     fn creation(&self) -> Change {
