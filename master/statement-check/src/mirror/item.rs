@@ -1,5 +1,7 @@
 //! The checklist's item Mirror. It goes into the Raft log and to viewers, so it has causes and counts, and no statement.
 
+use std::collections::BTreeSet;
+
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_model::{
     TaskName, UnixMillis,
@@ -19,12 +21,27 @@ use crate::message::Detail;
 const MAX_GAPS: usize = 3;
 /// The most severe ones, which fit into one value of the replicated key-value space.
 const MAX_STORED_FINDINGS: usize = 64;
+/// Their IDs fit into the same value. Of more, a later mirror must try only this sample.
+const MAX_FAILED_DIGESTS: usize = 256;
+
+const NOT_RETRIED: &str = "The errors of an earlier mirror still count, because this one has not tried all their \
+    statements. Run those during a mirror. If the application no longer sends them, mirror at least as many calls as \
+    before.";
 
 /// What a mirror means for a cutover. Unlike its report, it has no values, so it can be stored and outlive the leader.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Verdict {
     began_at: UnixMillis,
     item: Item,
+    basis: Basis,
+}
+
+/// What the refusals of a verdict rest on. A later mirror must match one of the two to replace them.
+#[derive(Debug, PartialEq, Eq)]
+struct Basis {
+    /// The IDs of the digests that had an error in the target.
+    failed_digests: BTreeSet<String>,
+    n_tried_calls: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +69,7 @@ impl Coded for MirrorProblem {
 
 impl Mirror {
     /// A refused statement blocks, and a slower query is a warning. A running mirror gives its results so far. The
-    /// refusals of `earlier` still count until this mirror has ended and has tried something.
+    /// refusals of `earlier` still count until this mirror has ended, and has tried their digests or as many calls.
     pub fn verdict(&self, task: &TaskName, earlier: Option<&Verdict>) -> Verdict {
         Verdict::of(self.to_message(Detail::Causes), task, earlier)
     }
@@ -78,25 +95,29 @@ impl Verdict {
 
     /// The stored form. `target` is the address of the server that was tried.
     pub fn encode(&self, target: &str) -> Vec<u8> {
-        serde_json::to_vec(&(target, self.began_at, &self.item)).expect("invariant: an item has only JSON's types")
+        let stored = (target, self.began_at, &self.item, &self.basis.failed_digests, self.basis.n_tried_calls);
+        serde_json::to_vec(&stored).expect("invariant: a verdict has only JSON's types")
     }
 
     /// `None` if `bytes` are about another server than `target`.
     pub fn decode(bytes: &[u8], target: &str) -> Option<Self> {
-        let (tried, began_at, item): (String, UnixMillis, Item) = serde_json::from_slice(bytes).ok()?;
-        (tried == target).then_some(Self { began_at, item })
+        let (tried, began_at, item, failed_digests, n_tried_calls): (String, UnixMillis, Item, BTreeSet<String>, u64) =
+            serde_json::from_slice(bytes).ok()?;
+        (tried == target).then_some(Self { began_at, item, basis: Basis { failed_digests, n_tried_calls } })
     }
 
     fn of(report: pb::MirrorReport, task: &TaskName, earlier: Option<&Self>) -> Self {
         let command = format!("dmctl mirror {}", shell_word(task.as_str()));
         let mut findings = Vec::from_iter(report.findings.iter().map(|group| finding(group, &command)));
-        if report.state() == Some(StatementCheckState::Running) || report.tried_calls == 0 {
-            for refusal in earlier.into_iter().flat_map(Self::refusals) {
-                if !has_id_of(&findings, refusal) {
-                    findings.push(refusal.clone());
-                }
-            }
+        let earlier = earlier.filter(|earlier| earlier.outlasts(&report));
+        let basis = Basis::of(&report, earlier.map(|earlier| &earlier.basis));
+        let refusals = earlier.into_iter().flat_map(Self::refusals);
+        let inherited = Vec::from_iter(refusals.filter(|refusal| !has_id_of(&findings, refusal)).cloned());
+        let mut summary = super::report::coverage(&report);
+        if !inherited.is_empty() && report.state() != Some(StatementCheckState::Running) {
+            summary = format!("{summary} {NOT_RETRIED}");
         }
+        findings.extend(inherited);
         findings.extend(report.gaps.iter().take(MAX_GAPS).map(|group| Finding {
             fix: group.fix.clone(),
             ..Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(with_calls(group)))
@@ -104,15 +125,46 @@ impl Verdict {
         let began_at = UnixMillis(report.began_at);
         if report.tried_calls == 0 {
             findings.push(Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(report.summary)));
-            return Self { began_at, item: Item::new(Topic::Mirror, "It has tried nothing.", findings) };
+            return Self { began_at, item: Item::new(Topic::Mirror, "It has tried nothing.", findings), basis };
         }
         let evidence = format!("{}% of {}", report.tried_percent, plural(report.calls, "mirrored call"));
-        let item = Item::new(Topic::Mirror, super::report::coverage(&report), findings).with_evidence(evidence);
-        Self { began_at, item }
+        let item = Item::new(Topic::Mirror, summary, findings).with_evidence(evidence);
+        Self { began_at, item, basis }
+    }
+
+    /// Whether it has refusals that the `later` mirror does not disprove. An application that was fixed no longer sends
+    /// the digests that failed, so a mirror of as many calls disproves them, too.
+    fn outlasts(&self, later: &pb::MirrorReport) -> bool {
+        let has_result = later.state() != Some(StatementCheckState::Running) && later.tried_calls > 0;
+        let is_as_thorough = later.tried_calls >= self.basis.n_tried_calls || self.basis.untried_by(later).is_empty();
+        self.refusals().next().is_some() && !(has_result && is_as_thorough)
     }
 
     fn refusals(&self) -> impl Iterator<Item = &Finding> {
         self.item.findings.iter().filter(|finding| finding.severity == Severity::Blocks)
+    }
+}
+
+impl Basis {
+    /// That of `report`, with what remains of the `earlier` one.
+    fn of(report: &pb::MirrorReport, earlier: Option<&Self>) -> Self {
+        let mut failed_digests = earlier.map(|earlier| earlier.untried_by(report)).unwrap_or_default();
+        let failed = report.digests.iter().filter(|digest| digest.errors > 0);
+        let n_free = MAX_FAILED_DIGESTS.saturating_sub(failed_digests.len());
+        failed_digests.extend(failed.map(|digest| digest.id.clone()).take(n_free));
+        Self {
+            failed_digests,
+            n_tried_calls: report.tried_calls.max(earlier.map_or(0, |earlier| earlier.n_tried_calls)),
+        }
+    }
+
+    /// The failed digests that `report` lacks.
+    fn untried_by(&self, report: &pb::MirrorReport) -> BTreeSet<String> {
+        let mut untried = self.failed_digests.clone();
+        for digest in &report.digests {
+            untried.remove(&digest.id);
+        }
+        untried
     }
 }
 

@@ -120,6 +120,26 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
 }
 
 #[test]
+fn a_shorter_mirror_clears_a_refusal_only_if_it_tries_the_digest() {
+    let mirror_of = |digests: Vec<MirrorDigest>| finished(vec![("a", Ok(result(digests)))]);
+    let store = |mirror: &Mirror, stored: Option<&Verdict>| {
+        Verdict::decode(&mirror.verdict_to_store(&shop(), stored).unwrap().encode("db2:3306"), "db2:3306")
+    };
+    let first = store(&mirror_of(vec![failing(1, "UPDATE t SET a = ?", 3, 1142), query(2, 97, 100, 100)]), None);
+
+    let short = mirror_of(vec![query(2, 20, 100, 100)]);
+    let second = store(&short, first.as_ref());
+    let item_of = |mirror: &Mirror| mirror.verdict(&shop(), second.as_ref()).into_item(UnixMillis(0));
+    assert_eq!(item_of(&short).severity(), Some(Severity::Blocks));
+    assert!(item_of(&short).summary.contains("an earlier mirror"));
+    // The short mirror has not lowered what the next one must try.
+    assert_eq!(item_of(&mirror_of(vec![query(2, 99, 100, 100)])).severity(), Some(Severity::Blocks));
+
+    assert_eq!(item_of(&mirror_of(vec![query(2, 100, 100, 100)])).severity(), None);
+    assert_eq!(item_of(&mirror_of(vec![query(1, 20, 100, 100)])).severity(), None);
+}
+
+#[test]
 fn a_query_that_reaches_the_time_limit_is_slower_and_counts_as_tried() {
     // The slowest query whose timeouts count, with both latencies as a proxy's histogram rounds them.
     let stopped = MirrorDigest { timeouts: 3, ..query(1, 3, 147_456, 294_912) };
