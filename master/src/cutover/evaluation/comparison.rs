@@ -75,7 +75,10 @@ fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRec
 /// starts only if the target has every trigger, so after one the target's triggers are the current ones.
 pub(super) fn add_triggers(state: &State, migration: &Migration, programs: &mut Vec<Program>) -> Result<()> {
     let cutover = &forward_record(state, migration)?.cutover;
-    let is_missing = |trigger: &&Program| programs.iter().all(|program| program.title != trigger.title);
+    // The target's own trigger, which the rollback only records, has the same title unless the database was renamed.
+    let is_missing = |trigger: &&Program| {
+        !programs.iter().any(|program| program.role == Role::Trigger && program.title == trigger.title)
+    };
     let own =
         cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger && !cutover.has_entered(Step::Reverse));
     let own: Vec<_> =
