@@ -89,7 +89,7 @@ pub struct SettingDifference {
     pub variable: &'static str,
     /// What identifies the difference, if `text` omits a value or has one that changes by itself.
     pub values: Option<String>,
-    /// Continues "in the target, …".
+    /// Continues "in db2:3306/shop, …", which names the target.
     pub text: String,
     /// `variable = value`, if SET GLOBAL can remove the difference.
     pub assignment: Option<String>,

@@ -70,10 +70,10 @@ pub(crate) enum ChecklistProblem {
     NotCreated { title: String, reason: String },
     #[error("{side} has changed since the checklist was made: {objects}")]
     Changed { side: Side, objects: String },
-    #[error("in the target, {difference}")]
-    Setting { difference: String },
-    #[error("in the target, {difference}")]
-    SettingBeyondReach { difference: String },
+    #[error("in {side}, {difference}")]
+    Setting { side: Side, difference: String },
+    #[error("in {side}, {difference}")]
+    SettingBeyondReach { side: Side, difference: String },
     #[error("DM's user in the target may not analyse {tables}")]
     MayNotAnalyze { tables: String },
     #[error("cannot analyse {table}: {reason}")]
@@ -197,11 +197,11 @@ impl Coded for ChecklistProblem {
             Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
             Self::Setting { .. } => (
                 61561,
-                "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, leave the server as it is, and record them for `dmctl check-statements TASK --log FILE`.",
+                "Change the setting in that server; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, leave the server as it is, and record them for `dmctl check-statements TASK --log FILE`.",
             ),
             Self::SettingBeyondReach { .. } => (
                 61562,
-                "Change the target's configuration or the application's connection settings. If the application does not depend on the server's setting, accept this finding.",
+                "Change that server's configuration or the application's connection settings. If the application does not depend on the server's setting, accept this finding.",
             ),
             Self::MayNotAnalyze { .. } => (61563, "Grant the privileges in the target."),
             Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or accept this finding."),

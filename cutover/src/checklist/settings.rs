@@ -14,7 +14,7 @@ use dm_model::{
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
-    Inventory, Migration, Result,
+    Inventory, Migration, Result, Side,
     checklist::{is_return, problem::ChecklistProblem},
 };
 
@@ -25,8 +25,8 @@ const WEEK_SECONDS: u64 = 7 * 24 * 3600;
 /// What the operator should know, although it does not block.
 #[derive(Debug, thiserror::Error)]
 enum SettingNote {
-    #[error("in the target, {difference}, but all recorded sessions set it by themselves")]
-    SetBySessions { difference: String },
+    #[error("in {side}, {difference}, but all recorded sessions set it by themselves")]
+    SetBySessions { side: Side, difference: String },
     #[error("the server changes from {from} to {to}, and drivers choose their SQL when they connect")]
     OtherProduct { from: Product, to: Product },
 }
@@ -79,17 +79,18 @@ pub(crate) async fn review(
     // A difference that was accepted for the cutover must not stand in the way of a rollback.
     let severity = if migration.options.rollback.is_some() { Severity::Warning } else { Severity::Blocks };
     let finding = |SettingDifference { variable, values, text: difference, assignment }| {
+        let side = migration.target_side();
         if is_set_by_sessions(variable) {
-            return Finding::new(Severity::Warning, &SettingNote::SetBySessions { difference });
+            return Finding::new(Severity::Warning, &SettingNote::SetBySessions { side, difference });
         }
         let values = format!("{variable} {}", values.as_ref().unwrap_or(&difference));
         let finding = match assignment {
-            Some(assignment) => ChecklistProblem::Setting { difference }.with_sql(
+            Some(assignment) => ChecklistProblem::Setting { side, difference }.with_sql(
                 severity,
                 &migration.target_address(),
                 [set_globally(server.facts(), &assignment)],
             ),
-            None => ChecklistProblem::SettingBeyondReach { difference }.finding(severity),
+            None => ChecklistProblem::SettingBeyondReach { side, difference }.finding(severity),
         };
         finding.about([values])
     };
