@@ -43,6 +43,9 @@ pub(crate) struct CutoverArgs {
     /// Show the checklist and write the scripts; the application keeps writing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Has no effect, because a cutover asks nothing; scripts may pass it as they do to prepare and rollback
+    #[arg(long = "yes", hide = true)]
+    _yes: bool,
     #[command(flatten)]
     pub(crate) options: OptionFlags,
     #[command(flatten)]
@@ -315,7 +318,6 @@ mod tests {
             "status shop --block server",
             "continue shop --max-downtime 1s",
             "shop --reverse --no-reverse",
-            "shop --yes",
             "forget shop --yes",
             "status shop --switch-command true",
             "shop --pause-command true",
@@ -329,7 +331,13 @@ mod tests {
         }
         let all =
             "shop --accept 61561-0123456789,61540-abcdef0123 --pause-command a --switch-command b --resume-command c";
-        for words in [all, &format!("{all} --dry-run"), &format!("rehearse {all}"), "abort shop --resume-command c"] {
+        for words in [
+            all,
+            &format!("{all} --dry-run"),
+            &format!("rehearse {all}"),
+            "abort shop --resume-command c",
+            "shop --yes",
+        ] {
             assert!(parse(words).is_some(), "{words}");
         }
     }
