@@ -13,6 +13,7 @@ mod proxy_command;
 mod proxy_port;
 mod proxy_token;
 mod screen;
+mod start_over;
 mod submit;
 mod validated;
 mod watch;
@@ -202,10 +203,12 @@ impl MigrationRun {
         let stored = submit::stored_files(&self.globals, master).await?;
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
         let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
-        // Starting the original task beside the reverse task would send changes round in a circle.
-        let is_reversed = [self.migration.name.clone(), reverse_name(&self.migration.name)]
-            .iter()
-            .any(|name| stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER)));
+        let is_reverse_task =
+            |name: &str| stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER));
+        // Starting the original task beside the reverse task would send changes round in a circle. The task that a
+        // rollback has started has the original direction, so a new copy may replace it.
+        let is_reversed = is_reverse_task(&reverse_name(&self.migration.name))
+            || (is_reverse_task(&self.migration.name) && intent != Intent::StartOver);
         if is_reversed && intent != Intent::Resume {
             return Err(cutovers::refusal(&self.migration, "has been cut over, and its reverse task exists").into());
         }
@@ -218,9 +221,8 @@ impl MigrationRun {
         if start != Start::Resume {
             self.screen.activity("Checking");
             submit::create(&self.globals, &self.migration, start, &self.screen).await?;
-            if self.cutover.take().is_some() && start != Start::TakeOver {
-                submit::forget_cutovers(master, &self.migration).await?;
-            }
+            // The cluster keeps the record, from which the next cutover learns how a rollback has blocked the target.
+            self.cutover = None;
         } else if !is_reversed {
             let mut file = None;
             if self.local.is_some() {

@@ -39,9 +39,8 @@ impl Cursor {
         Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default(), wants_last: false })
     }
 
-    /// The reverse task's writes do not count for it.
-    pub(crate) fn at_commit_point(server_uuid: String, location: Location) -> Self {
-        Self { server_uuid, location, scan: Scan::after_commit(), wants_last: false }
+    pub(crate) fn for_first_write(server_uuid: String, location: Location, scan: Scan) -> Self {
+        Self { server_uuid, location, scan, wants_last: false }
     }
 
     pub(crate) fn for_last_write(server_uuid: String, location: Location, scan: Scan) -> Self {

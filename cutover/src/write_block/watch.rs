@@ -13,7 +13,7 @@ use dm_cutover_machine::{
 };
 use dm_cutover_rules::{
     writers::{Class, Login, ServerSession},
-    writes::Scope as _,
+    writes::{Scan, Scope as _},
 };
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
@@ -106,9 +106,10 @@ impl Watch {
     /// # Errors
     /// None so far.
     pub async fn resume(migration: &Migration, point: &CommitPoint) -> Result<Self> {
+        let scan = if migration.options.rollback.is_some() { Scan::after_rollback() } else { Scan::after_commit() };
         let cursor = |source: &Source| {
             let (server_uuid, location) = point.sources.get(source.id())?.clone();
-            Some(Cursor::at_commit_point(server_uuid, location))
+            Some(Cursor::for_first_write(server_uuid, location, scan.clone()))
         };
         let post = |source| Post { connection: None, cursor: cursor(source), census: None, held: BTreeSet::new() };
         Ok(Self(migration.sources.iter().map(post).collect()))

@@ -21,7 +21,10 @@ use prost::Message;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::{run::Run, session};
+use super::{
+    run::{Run, is_task_restarted},
+    session,
+};
 use crate::api;
 
 /// The names of the record's files that are no scripts.
@@ -103,15 +106,17 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
     run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
 }
 
-/// Ends after `watch_ms`, or when a rollback begins. A new leader reads the binlog from the commit point again.
+/// Ends after `watch_ms`, or when a rollback or a new copy begins to write to the former source. A new leader reads the
+/// binlog from the commit point again.
 pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
     let (cutover, migration) = (&record.cutover, &run.migration);
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
-    let is_going_back = || {
+    let expects_writes = || {
         let state = run.leading.cluster.local();
         state.later_opposite(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
             || run.record().is_some_and(|now| now.cutover.has_repair_begun)
+            || is_task_restarted(&state, record)
     };
     let mut watch = None;
     loop {
@@ -124,7 +129,7 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
             Box::pin(watch.late_writes(migration)).await
         };
         let looked = looked.await;
-        if is_going_back() {
+        if expects_writes() {
             return Ok(());
         }
         migration.say(looked.as_ref().err().map(|failure| format!("the former source: {failure}")).unwrap_or_default());

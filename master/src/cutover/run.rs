@@ -8,7 +8,7 @@ use dm_cutover_machine::{
     Cutover, Event, Options, Secret, Step,
     plan::{Account, Restriction},
 };
-use dm_cutover_rules::rollback_plan::reverse_name;
+use dm_cutover_rules::rollback_plan::{HEADER, reverse_name};
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{
@@ -112,6 +112,16 @@ pub(super) fn locked_accounts(state: &State, address: &str) -> Vec<Account> {
         }));
     }
     accounts
+}
+
+/// Whether an operator has started the record's task anew. The record stays even then: that of a rollback has the target's
+/// write block, which the next cutover lifts.
+pub(super) fn is_task_restarted(state: &State, record: &CutoverRecord) -> bool {
+    // An undo may start the task itself. After a commit point DM starts only reverse tasks, and the record still changes.
+    let since = if record.cutover.is_committed() { record.cutover.id } else { record.revision };
+    let mut subtasks = state.subtasks_of_task(record.subject()).peekable();
+    subtasks.peek().is_some()
+        && subtasks.all(|subtask| subtask.created > since && !subtask.config.as_str().starts_with(HEADER))
 }
 
 impl Run<'_> {

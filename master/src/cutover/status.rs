@@ -87,6 +87,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         can_roll_back: in_force.is_some(),
         target_unreachable: in_force
             .is_some_and(|it| context.cutovers.is_target_unreachable(&it.cutover.task, it.cutover.id)),
+        task_restarted: cutover.is_settled() && super::run::is_task_restarted(state, record),
         scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
         ..Default::default()
     };

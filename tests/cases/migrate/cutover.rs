@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{process::Process, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Shop};
+use crate::fixture::{LIMIT, Run, Shop};
 
 pub(crate) const LINE: &str = "SRC/shop DST";
 
@@ -109,4 +109,51 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     ensure!(shop.folder().join("later/shop-validation.html").exists());
     run.stop(Signal::SIGINT).await?;
     shop.refuses(&format!("{LINE} --take-over"), "has been cut over").map(drop)
+}
+
+#[tokio::test]
+async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> Result<()> {
+    let shop = Shop::start().await?;
+    let trigger =
+        "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
+    shop.source.execute(&[trigger]).await?;
+    shop.add_application().await?;
+    let cutover = ["cutover", "shop", "--block=accounts", "--no-reverse", "--yes"];
+    let locked =
+        "SELECT COUNT(*) FROM mysql.global_priv WHERE user = 'shop_app' AND priv LIKE '%account_locked\":true%'";
+    let run = shop.migrate(LINE)?.prints("In sync").await?;
+    shop.dmctl().ok(&cutover).await?;
+    shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
+    shop.dmctl().ok(&["rollback", "shop", "--method=compare", "--block=accounts"]).await?;
+    ensure!(shop.target.number(locked).await? == 1);
+    let triggers = "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'shop'";
+    ensure!(shop.source.number(triggers).await? == 1, "the trigger has not returned");
+
+    let run = run.prints("To migrate again afterwards").await?;
+    let output = run.output();
+    let printed = output.lines().find_map(|line| line.trim().strip_prefix("dmctl migrate ")).context("no command")?;
+    ensure!(!printed.contains("dm:dm"), "{printed}");
+    run.stop(Signal::SIGINT).await?;
+    shop.target.execute(&["DROP TABLE shop.users, shop.log"]).await?;
+    let passwords = [("DM_SOURCE_PASSWORD", "dm"), ("DM_TARGET_PASSWORD", "dm")];
+    // No word has a space, so the shell would only remove the quotes.
+    let line = format!("migrate {}", printed.replace('\'', ""));
+    Run(shop.dmctl_under(&[], &line, &passwords)?).prints("In sync").await?.stop(Signal::SIGINT).await?;
+
+    // The rollback is history for the new migration, and neither the drop nor the copy was a stray write.
+    let run = shop.migrate(LINE)?.prints("In sync").await?;
+    ensure!(!run.output().contains("Rollback"), "{}", run.output());
+    let status = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
+    ensure!(status.stdout.contains("started again") && !status.stdout.contains("60970"), "{status:?}");
+    shop.replicates().await?;
+
+    // The second cutover lifts the rollback's block.
+    shop.dmctl().ok(&cutover).await?;
+    shop.same("users").await?;
+    shop.same("log").await?;
+    ensure!(shop.target.number(locked).await? == 0);
+    shop.target.execute(&["INSERT INTO shop.users VALUES (4, 'Barbara')"]).await?;
+    ensure!(shop.target.number("SELECT COUNT(*) FROM shop.log WHERE n IN (3, 4)").await? == 2);
+    run.stop(Signal::SIGINT).await?;
+    shop.refuses(&format!("{LINE} --start-over"), "stays blocked until a rollback").map(drop)
 }

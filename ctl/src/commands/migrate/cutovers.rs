@@ -22,7 +22,7 @@ const CUT_OVER: Code = Code::new(
 );
 
 /// The newest of `cutovers` that moves the application of `migration`, in either direction. A cutover of the same name
-/// with another target belongs to an earlier migration.
+/// with another target belongs to an earlier migration, and so does one after which the task was started anew.
 pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Option<CutoverStatus> {
     let target = migration.target.address();
     let has_target = |it: &CutoverStatus| {
@@ -30,7 +30,7 @@ pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Opt
     };
     // The servers are recorded with the checklist.
     let is_ours = |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
-    cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id)
+    cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id).filter(|it| !it.task_restarted)
 }
 
 /// Whether the cutover still changes servers, or waits for an operator.
@@ -50,9 +50,13 @@ pub(super) fn has_ended_task(cutover: &CutoverStatus) -> bool {
 /// may be blocked or dead, and only the master can make the other one writable.
 ///
 /// # Errors
-/// `intent` would replicate over what the application writes, or disturb a running cutover.
+/// `intent` would replicate over what the application writes, disturb a running cutover, or copy from a
+/// source that a cutover keeps blocked.
 pub(super) fn only_shows(migration: &Migration, cutover: &CutoverStatus, intent: Intent) -> Result<bool, Report> {
     let state = match (is_running(cutover), has_ended_task(cutover), intent) {
+        (false, true, Intent::StartOver) if cutover.can_roll_back => {
+            "has been cut over, and its source stays blocked until a rollback"
+        }
         (false, false, _) | (false, true, Intent::StartOver) => return Ok(false),
         (_, _, Intent::Resume) => return Ok(true),
         (true, _, Intent::TakeOver | Intent::StartOver) => "is being cut over",
@@ -141,16 +145,19 @@ mod tests {
             stage: stage.into(),
             ..Default::default()
         };
+        let rollback = |stage| CutoverStatus { rollback: "reverse".into(), ..cutover("shop", "db2", "db1", stage) };
         // By default, with --take-over and with --start-over; `None` is a refusal.
         for (cutover, expected) in [
             (cutover("shop", "db1", "db2", CutoverStage::Blocking), [Some(true), None, None]),
             (cutover("shop", "db1", "db2", CutoverStage::Committed), [Some(true), None, None]),
-            (cutover("shop", "db1", "db2", CutoverStage::Done), [Some(true), None, Some(false)]),
-            (cutover("shop", "db1", "db2", CutoverStage::Undone), [Some(false); 3]),
             (
-                CutoverStatus { rollback: "reverse".into(), ..cutover("shop", "db2", "db1", CutoverStage::Undone) },
-                [Some(true), None, Some(false)],
+                CutoverStatus { can_roll_back: true, ..cutover("shop", "db1", "db2", CutoverStage::Done) },
+                [Some(true), None, None],
             ),
+            (cutover("shop", "db1", "db2", CutoverStage::Undone), [Some(false); 3]),
+            (CutoverStatus { can_roll_back: true, ..rollback(CutoverStage::Undone) }, [Some(true), None, None]),
+            (rollback(CutoverStage::Done), [Some(true), None, Some(false)]),
+            (CutoverStatus { task_restarted: true, ..rollback(CutoverStage::Done) }, [Some(false); 3]),
             (cutover("shop", "db1", "elsewhere", CutoverStage::Done), [Some(false); 3]),
         ] {
             let ours = newest(&migration, vec![cutover.clone()]);

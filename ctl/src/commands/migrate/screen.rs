@@ -23,13 +23,15 @@ pub(super) struct Screen {
     live: ProgressBar,
     /// The label and time of the last status that went into a pipe.
     last_status: Option<(&'static str, Instant)>,
+    /// The last text of [`conclude`](Self::conclude).
+    conclusion: String,
 }
 
 impl Screen {
     pub(super) fn new() -> Self {
         let template = ProgressStyle::with_template("{msg}").expect("invariant: the template is valid");
         let live = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(template);
-        Self { live, last_status: None }
+        Self { live, last_status: None, conclusion: String::new() }
     }
 
     /// Prints lines that stay. Text from a server must have passed through [`printable`].
@@ -52,6 +54,15 @@ impl Screen {
     /// Erases the status, before a prompt.
     pub(super) fn clear(&self) {
         self.live.set_message("");
+    }
+
+    /// Replaces the status by lines that stay. A repeated text is not printed again.
+    pub(super) fn conclude(&mut self, label: &str, text: &str) {
+        self.clear();
+        if self.conclusion != text {
+            text.clone_into(&mut self.conclusion);
+            self.print(label, text);
+        }
     }
 
     pub(super) fn status(&mut self, label: &'static str, text: &str, bars: &[Bar]) {

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use dm_config::task::throttle;
-use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::{
     Migration, Passwords,
     files::{arguments_of, with_login_of, with_read_replica_of, with_table_ids_of},
@@ -13,9 +12,9 @@ use dm_migration::{
 use dm_proto::{
     error_text,
     pb::{
-        CheckProgressResponse, CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse,
-        OperateCutoverRequest, OperateSourceRequest, OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse,
-        SourceOp, StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest, master_client::MasterClient,
+        CheckProgressResponse, ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest,
+        QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse, TaskOp,
+        UpdateTaskRequest, master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -25,7 +24,7 @@ use crate::{
     app::Globals,
     args::migrate::MigrateLimits,
     client::retry,
-    commands::{ask_idempotent, cutover, rpc, task::check_task::follow_precheck},
+    commands::{ask_idempotent, task::check_task::follow_precheck},
     files::inline_tls,
     view,
 };
@@ -72,18 +71,6 @@ pub(super) async fn remove(globals: &Globals, migration: &Migration, stored: &Li
         return Ok(());
     }
     operate_sources(globals, SourceOp::StopSource, OperateSourceRequest { source_id, ..Default::default() }).await
-}
-
-/// Deletes the records of an earlier migration's cutovers, in both directions.
-pub(super) async fn forget_cutovers(master: &mut Master, migration: &Migration) -> Result<()> {
-    let names = [migration.name.clone(), reverse_name(&migration.name)];
-    for CutoverStatus { task, id, .. } in cutover::list(master).await?.into_iter().filter(|it| names.contains(&it.task))
-    {
-        let request = OperateCutoverRequest { task, op: CutoverOp::ForgetCutover.into(), id, ..Default::default() };
-        let response = rpc(master.operate_cutover(request).await)?;
-        accepted(response.result, &response.msg)?;
-    }
-    Ok(())
 }
 
 /// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in the cluster.

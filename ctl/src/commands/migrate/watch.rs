@@ -19,6 +19,7 @@ use super::{
     progress::{Phase, Progress},
     proxy_command,
     screen::{labelled, printable},
+    start_over,
     submit::{self, Master},
     validated,
 };
@@ -103,10 +104,13 @@ impl MigrationRun {
     /// Returns the last line if there is no reason to go on.
     async fn show_without_task(&mut self, master: &mut Master, name: &str) -> Result<Option<String>> {
         if self.is_finished() {
+            let is_rolled_back = self.cutover.as_ref().is_some_and(|cutover| !cutover.can_roll_back);
+            let again = if is_rolled_back { start_over::advice() } else { String::new() };
             if self.local.is_none() {
-                return Ok(Some(labelled("Finished", "no task replicates any more")));
+                return Ok(Some(labelled("Finished", &format!("no task replicates any more\n{again}"))));
             }
-            self.screen.status("Finished", "The console and `dmctl cutover` work until you press Ctrl-C.", &[]);
+            let text = format!("The console and `dmctl cutover` work until you press Ctrl-C.\n{again}");
+            self.screen.conclude("Finished", &text);
             return Ok(None);
         }
         ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");

@@ -1,6 +1,6 @@
 //! What the status says about rolling back: how to do it, and what replicates afterwards.
 
-use dm_cutover_machine::{Cause, Stage};
+use dm_cutover_machine::{Cause, Cutover, Stage, Step, plan::Restriction};
 use dm_model::shell_word;
 use dm_proto::pb::{self, CutoverOp};
 use dm_state::record::CutoverRecord;
@@ -24,8 +24,6 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
     let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let can_add_reverse = status.operations().any(|op| op == CutoverOp::AddReverse);
     let (roll_back, add_reverse) = (format!("dmctl rollback {task}"), format!("dmctl cutover reverse {task}"));
-    let start_again = "No task replicates. To migrate again, drop the target's tables, and run `dmctl migrate` with \
-                       --start-over, or `dmctl start-task` with --remove-meta.";
     if status.target_unreachable {
         advise("If the target is lost, open the former source. DM first says which writes that loses:", roll_back);
     } else if status.can_roll_back && cutover.is_rollback() {
@@ -46,19 +44,42 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
         } else if let Some(changefeed) = cutover.files.get(CHANGEFEED) {
             advise(changefeed, String::new());
         }
+    } else if status.task_restarted {
+        advise("The task has been started again. When it is in sync, cut over:", format!("dmctl cutover {task}"));
     } else if cutover.is_rollback() && cutover.stage() == Stage::Done && !status.superseded {
         if !status.reverse_task.is_empty() {
             advise("The task replicates to the target again. To cut over once more:", format!("dmctl cutover {task}"));
         } else if can_add_reverse {
             advise("No task replicates. To replicate to the target again:", add_reverse);
         } else {
-            advise(start_again, String::new());
+            steps.extend(start_again(cutover, &status.source_side));
         }
     } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::Abandoned) {
         let msg = "The task replicates to the target again. To overwrite the rows that were changed there:";
         advise(msg, format!("dmctl validation repair {task} --all"));
     } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::FellBack) {
-        advise(start_again, String::new());
+        steps.extend(start_again(cutover, &status.target_side));
+    }
+    steps
+}
+
+/// The steps to a new copy in `target`, the side that the application has left. A dropped table takes its triggers with
+/// it, but an event would write to the new copy. The master knows neither the task's file nor the URLs of `migrate`.
+fn start_again(cutover: &Cutover, target: &str) -> Vec<pb::CutoverAdvice> {
+    let msg = format!(
+        "No task replicates. To migrate again, drop the migrated tables and events in {target}. Then repeat the \
+         command that started the migration: `migrate` with --start-over, or `start-task` with --remove-meta."
+    );
+    let mut steps = vec![pb::CutoverAdvice { msg, command: String::new() }];
+    let mut restrictions = cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);
+    if cutover.is_rollback()
+        && !cutover.has_entered(Step::Reverse)
+        && restrictions.any(|restriction| *restriction == Restriction::SuperReadOnly)
+    {
+        steps.push(pb::CutoverAdvice {
+            msg: format!("Before that, let administrators and DM write to {target}:"),
+            command: "SET GLOBAL super_read_only = OFF;".to_owned(),
+        });
     }
     steps
 }
