@@ -21,8 +21,6 @@ use crate::{
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// An event that was written just before the source answered may still be on its way.
-const DELIVERY: Duration = Duration::from_secs(1);
 /// Where an event's header has the event's type, the ID of its server, and the offset of its end.
 const TYPE_FIELD: usize = 4;
 const SERVER_ID_FIELD: usize = 5;
@@ -92,12 +90,15 @@ impl QuietSource {
 
     /// It accepts an answer from the last third of the `silence`, which is younger than the stream's last event. A loss
     /// that only a later event would show is found after the next period.
+    ///
+    /// An event that was written just before the answer gets another third to arrive, because a saturated server needs
+    /// seconds to send it to hundreds of streams.
     async fn is_lost(&self, silence: Duration) -> bool {
         let asked = ENDS.get(self.source.config().clone(), silence / 3, self.read_end());
         let end = timeout(ANSWER_LIMIT, asked).await.ok().and_then(Result::ok);
         let is_at_end = matches!(end.as_deref(), Some(Some((server_id, end))) if self.is_at(*server_id, end));
         if !is_at_end {
-            sleep(DELIVERY).await;
+            sleep(silence / 3).await;
         }
         !is_at_end
     }
