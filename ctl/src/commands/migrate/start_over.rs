@@ -3,11 +3,11 @@
 use dm_model::shell_word;
 
 use super::screen::printable;
+use crate::args::concealed;
 
 /// Empty at dmctl's prompt, where the process's arguments are not those of `migrate`.
 pub(super) fn advice() -> String {
-    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    let Some(line) = command(&words) else { return String::new() };
+    let Some(line) = command(&concealed::arguments()) else { return String::new() };
     printable(&format!(
         "To migrate again afterwards, drop the migrated tables and events in the target, and run:\n{line}"
     ))

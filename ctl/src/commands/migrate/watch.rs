@@ -109,7 +109,7 @@ impl MigrationRun {
             if self.local.is_none() {
                 return Ok(Some(labelled("Finished", &format!("no task replicates any more\n{again}"))));
             }
-            let text = format!("The console and `dmctl cutover` work until you press Ctrl-C.\n{again}");
+            let text = format!("The console and dmctl work until you press Ctrl-C.\n{again}");
             self.screen.conclude("Finished", &text);
             return Ok(None);
         }
