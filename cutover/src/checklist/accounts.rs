@@ -114,7 +114,7 @@ impl Accounts {
 
     /// The findings that the plan's statements do not remove.
     pub(super) fn obstacles(&self) -> Vec<Finding> {
-        self.findings(|fault| !matches!(fault, Fault::Differs(_) | Fault::NeedsPassword))
+        self.findings(|fault| !matches!(fault, Fault::Missing | Fault::Differs(_) | Fault::NeedsPassword))
     }
 
     /// Sentences about what the plan leaves out on purpose.
@@ -158,6 +158,7 @@ impl Accounts {
     fn finding(&self, account: String, fault: Fault) -> Finding {
         let (prepare, adopt) = (self.command.clone(), format!("{} --adopt", self.command));
         let (severity, problem, command) = match fault {
+            Fault::Missing => (Severity::Blocks, AccountProblem::Missing { account }, prepare),
             Fault::Differs(how) => (Severity::Blocks, AccountProblem::Differs { account, how }, prepare),
             Fault::NeedsPassword => (Severity::Blocks, AccountProblem::NeedsPassword { account }, prepare),
             Fault::Taken(how) => (Severity::Blocks, AccountProblem::Taken { account, how }, adopt),

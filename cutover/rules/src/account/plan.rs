@@ -117,6 +117,8 @@ pub enum Condition {
 /// How an account of the target differs from the source's. A text has clauses such as "it lacks SELECT ON …".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
+    /// The target lacks the account, and the plan's statements create it.
+    Missing,
     /// The plan's statements remove the difference.
     Differs(String),
     /// The target cannot use the source's hash.

@@ -228,7 +228,7 @@ fn an_account_whose_hash_is_unusable_stays_locked_until_it_has_its_password() {
         Vec::from_iter(waiting.map(|change| change.to_sql("'x'"))),
         ["ALTER USER `app`@`%` IDENTIFIED WITH mysql_native_password BY 'x'", "ALTER USER `app`@`%` ACCOUNT UNLOCK"]
     );
-    assert_eq!(case.faults(), ["Differs", "NeedsPassword"]);
+    assert_eq!(case.faults(), ["Missing", "NeedsPassword"]);
 }
 
 #[test]
@@ -266,8 +266,8 @@ fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
     let strangers = Case::new(mysql(&[]), monitor("SELECT ON *.*")).plan().strangers;
     let back = |grant| Case { strangers: strangers.clone(), is_return: true, ..Case::new(monitor(grant), mysql(&[])) };
     assert!(back("SELECT ON *.*").faults().is_empty());
-    assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Differs"]);
-    assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Differs"]);
+    assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Missing"]);
+    assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Missing"]);
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn a_privilege_on_only_some_shards_of_a_merge_is_reported() {
         let case = Case::new(mysql(&[app(grants)]), mysql(&[]));
         Case { databases: &["shop", "shop2"], ..case }.plan().faults.into_iter().map(|(_, fault)| fault)
     };
-    assert!(faults(&["SELECT ON `shop%`.*"]).all(|fault| matches!(fault, Fault::Differs(_))));
+    assert!(faults(&["SELECT ON `shop%`.*"]).all(|fault| fault == Fault::Missing));
     let gain = Fault::GainsByMerge("DELETE ON `my_shop`.*".to_owned());
     assert!(faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain));
 }

@@ -7,6 +7,8 @@ use crate::{Address, Side};
 /// None contains a password or a hash.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccountProblem {
+    #[error("{account} does not exist in the target")]
+    Missing { account: String },
     #[error("{account} differs in the target: {how}")]
     Differs { account: String, how: String },
     #[error("the target cannot use the password hash of {account}")]
@@ -42,7 +44,9 @@ pub(crate) enum AccountProblem {
 impl Coded for AccountProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Differs { .. } => (61555, "Run `dmctl prepare`, which shows its plan before it changes anything."),
+            Self::Missing { .. } | Self::Differs { .. } => {
+                (61555, "Run `dmctl prepare`, which shows its plan before it changes anything.")
+            }
             Self::NeedsPassword { .. } => {
                 (61557, "Run `dmctl prepare`, which asks for the password once and does not store it.")
             }

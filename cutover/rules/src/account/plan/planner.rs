@@ -189,7 +189,11 @@ impl<'a> Planner<'a> {
             clauses.push(obstacle.to_owned());
             return Outcome { faults: vec![Fault::Unresolved(clauses.join("; "))], ..Outcome::default() };
         }
-        outcome.faults.extend((!clauses.is_empty()).then(|| Fault::Differs(clauses.join("; "))));
+        if existing.is_none() {
+            outcome.faults.push(Fault::Missing);
+        } else if !clauses.is_empty() {
+            outcome.faults.push(Fault::Differs(clauses.join("; ")));
+        }
         outcome.faults.extend(credential.needs_password().then_some(Fault::NeedsPassword));
         Outcome { needs_roles, ..outcome }
     }
