@@ -14,7 +14,7 @@ use crate::Side;
 pub(crate) enum BlockProblem {
     #[error("somebody still writes to {side}: {what} at {position}")]
     Written { side: Side, what: String, position: BinlogPosition },
-    #[error("the former source {side} was written to after the cutover: {what} at {position}")]
+    #[error("the former primary {side} was written to after the commit point: {what} at {position}")]
     WrittenLate { side: Side, what: String, position: BinlogPosition },
     #[error("{side} has uncommitted changes of connection {connection}")]
     Uncommitted { side: Side, connection: u64 },
@@ -112,7 +112,7 @@ impl Coded for BlockProblem {
             }
             Self::WrittenLate { .. } => (
                 60970,
-                "Move that client to the target. Read the former source's binlog from the reported position, and copy what the target lacks to it. Do that before any `validation repair` of the reverse task, which would delete or overwrite these rows in the former source.",
+                "Connect that client to the current primary. Read the former primary's binlog from the reported position, and copy the missing changes to the current primary. Do that before any `validation repair`, which would delete or overwrite these rows in the former primary.",
             ),
             Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
             Self::Prepared { .. } => (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK."),

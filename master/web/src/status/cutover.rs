@@ -120,5 +120,5 @@ impl Cutover<'_> {
     }
 }
 
-/// The error code of a write to the former source after the commit point.
+/// The error code of a write to the former primary after the commit point.
 const LATE_WRITE: u32 = 60970;

@@ -69,14 +69,15 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 pub(super) fn steps(cutover: Cutover) -> Markup {
-    ui::card("steps", "Steps", "", html! { div.pad { (step_list(cutover.0)) } })
+    let hint = html! { @if cutover.0.is_rollback() { span.muted { "In a rollback, source and target swap roles." } } };
+    ui::card("steps", "Steps", hint, html! { div.pad { (step_list(cutover.0)) } })
 }
 
 fn title(cutover: Cutover) -> &'static str {
     match cutover.0.stage() {
         _ if cutover.0.needs_decision => "The leader waits for your decision",
         _ if cutover.0.superseded => "The cutover was rolled back",
-        _ if cutover.has_late_writes() => "Somebody has written to the former source",
+        _ if cutover.has_late_writes() => "Somebody has written to the former primary",
         _ if cutover.0.target_unreachable => "The target does not answer",
         CutoverStage::Done if cutover.0.is_reverse_broken() => "Reverse replication is broken",
         CutoverStage::Done if cutover.0.is_rollback() => "The former source is open for writes",
@@ -135,8 +136,8 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     };
     let watch = status.steps.iter().rfind(|step| step.name == Step::Watch.as_str()).and_then(pb::CutoverStep::state);
     let (late, note) = match watch {
-        _ if cutover.has_late_writes() => ("Found", "on the former source"),
-        Some(StepState::Running) => ("None so far", "DM watches the former source"),
+        _ if cutover.has_late_writes() => ("Found", "on the former primary"),
+        Some(StepState::Running) => ("None so far", "DM watches the former primary"),
         Some(StepState::Done) => ("None seen", "DM no longer watches"),
         _ => (UNKNOWN, "watched after the commit point"),
     };

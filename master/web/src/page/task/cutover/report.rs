@@ -71,19 +71,21 @@ pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
 /// The servers with their positions at the commit point, and the downloads.
 pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
     let (status, task) = (cutover.0, cutover.0.task.as_str());
+    // The record of a rollback has its sides swapped.
+    let (from, to) = if status.is_rollback() { ("From", "To") } else { ("Source", "Target") };
     let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());
     html! {
         div.stack {
             dl.facts {
                 @for source in &status.sources {
-                    dt { "Source" }
+                    dt { (from) }
                     dd {
                         (source.side)
                         @if !source.binlog.is_empty() { small.mono { (source.binlog) " " (source.binlog_gtid) } }
                         @if !source.restrictions.is_empty() { small { "Write block: " (source.restrictions.join("; ")) } }
                     }
                 }
-                dt { "Target" }
+                dt { (to) }
                 dd { (status.target_side) @if !status.target_position.is_empty() { small.mono { (status.target_position) } } }
             }
             div.buttons {
