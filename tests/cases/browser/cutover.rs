@@ -35,6 +35,8 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     it.target.execute_as_root(&APPLICATION).await?;
     page.open(SUMMARY).await?;
     assert_eq!(page.all("#stages li", "dataset.step").await?, ["Migrate", "Prepare", "Mirror", "Cutover", "Rollback"]);
+    let tops = page.all("#stages .button", "getBoundingClientRect().top.toFixed()").await?;
+    ensure!(tops.len() == 4 && tops.iter().all(|top| *top == tops[0]), "the buttons are not in one row: {tops:?}");
     page.follow("[data-step=Mirror] a").await?;
     ensure!(page.text("#proxy [data-command]").await?.contains("--task billing"));
 
@@ -175,6 +177,7 @@ async fn go_back(it: &Fixture) -> Result<()> {
     page.follow("[data-task=billing] a").await?;
     page.text("[data-application=Source]").await?;
     page.text("[data-step=Cutover]:not([data-state=done]) [data-action]").await?;
+    ensure!(page.text("[data-step=Rollback]").await?.contains("Somebody has written to the former primary."));
     page.audit("task-rolled-back").await
 }
 

@@ -43,6 +43,27 @@ impl Cutover<'_> {
         }
     }
 
+    /// The state as a sentence, without its full stop.
+    pub(crate) fn headline(self) -> &'static str {
+        match self.0.stage() {
+            _ if self.0.needs_decision => "The leader waits for your decision",
+            _ if self.0.superseded => "The cutover was rolled back",
+            _ if self.has_late_writes() => "Somebody has written to the former primary",
+            _ if self.0.target_unreachable => "The target does not answer",
+            CutoverStage::Done if self.0.is_reverse_broken() => "Reverse replication is broken",
+            CutoverStage::Done if !self.0.outstanding_commands.is_empty() => "A traffic command is outstanding",
+            CutoverStage::Done if self.0.is_rollback() => "The former source is open for writes",
+            CutoverStage::Undone if self.0.is_rollback() => "The rollback was undone",
+            _ if self.0.is_rollback() => "The rollback is running",
+            CutoverStage::Preparing | CutoverStage::Blocking if self.0.rehearsal => "The rehearsal is running",
+            CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
+            CutoverStage::Committed => "The cutover is finishing",
+            CutoverStage::Done => "The target is open for writes",
+            CutoverStage::Undoing => "The cutover is being undone",
+            CutoverStage::Undone => "The source is open for writes",
+        }
+    }
+
     /// Whether the target is the primary.
     pub(crate) fn is_in_force(self) -> bool {
         matches!(self.0.stage(), CutoverStage::Committed | CutoverStage::Done) && !self.0.superseded

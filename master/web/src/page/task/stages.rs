@@ -102,11 +102,11 @@ impl Bar<'_> {
 
     fn prepare(&self) -> (Step, Markup) {
         let (step, note) = if self.is_on_target() {
-            (Step::Pending, "Optional. Copies changed accounts, views and routines to the former source.")
+            (Step::Pending, "Copies changed accounts, views and routines to the former source, for a rollback.")
         } else if self.past.commands.iter().any(is_applied_preparation) {
             (Step::Done, "Applied. Repeat it after a change of accounts, views or routines.")
         } else {
-            (Step::Pending, "Optional. Creates the accounts, views and routines in the target.")
+            (Step::Pending, "Creates accounts, views and routines in the target. A missing account blocks the cutover.")
         };
         (step, self.offer(note, &Action::on_task(&PREPARE, self.subject)))
     }
@@ -141,7 +141,7 @@ impl Bar<'_> {
             return self.progress(running);
         }
         if self.is_on_target() {
-            return (Step::Done, self.record("Complete."));
+            return (Step::Done, self.record("The cutover is complete."));
         }
         let is_in_sync = self.task.state() == State::Replicating && self.past.timeline.missing_for_cutover.is_empty();
         let (step, note) = if is_in_sync {
@@ -156,9 +156,8 @@ impl Bar<'_> {
         let verb = if self.setup.merges_shards { &DISCARD } else { &ROLLBACK };
         match self.last {
             Some(last) if last.0.can_roll_back => {
-                let (tone, state) = last.look();
                 let (step, note) = if last.needs_attention() {
-                    (Step::Current(tone), format!("{state}. The Cutover tab has the details."))
+                    (Step::Current(last.look().0), format!("{}. The Cutover tab has the details.", last.headline()))
                 } else {
                     (Step::Pending, "Optional. Moves the application back to the former source.".to_owned())
                 };
@@ -178,8 +177,7 @@ impl Bar<'_> {
     }
 
     fn progress(&self, cutover: Cutover) -> (Step, Markup) {
-        let (tone, state) = cutover.look();
-        (Step::Current(tone), self.record(&format!("{state}.")))
+        (Step::Current(cutover.look().0), self.record(&format!("{}.", cutover.headline())))
     }
 
     /// The body of a step whose details are on the Cutover tab.
@@ -225,9 +223,7 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
         ),
     };
     let catch_up = match task.state() {
-        _ if !is_copied && task.lag() >= 0 => {
-            (Step::Pending, format!("Copied rows {} behind", human::seconds(task.lag())))
-        }
+        _ if !is_copied && task.lag() >= 0 => (Step::Pending, format!("{} behind", human::seconds(task.lag()))),
         _ if !is_copied => (Step::Pending, "After the copy".into()),
         _ if keeps_up => (Step::Done, "Caught up".into()),
         State::CatchingUp | State::Slow if task.lag() >= 0 => {

@@ -30,7 +30,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
             div.pad.lead {
                 div.stack {
                     div.tools { (ui::badge(tone, state)) (began(frame, cutover)) }
-                    h2 id="outcome" { (title(cutover)) }
+                    h2 id="outcome" { (cutover.headline()) }
                     p.muted { (ui::prose(&status.summary)) }
                     @for it in advice { p.message { (ui::prose(&it.msg)) } }
                 }
@@ -71,25 +71,6 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
 pub(super) fn steps(cutover: Cutover) -> Markup {
     let hint = html! { @if cutover.0.is_rollback() { span.muted { "In a rollback, source and target swap roles." } } };
     ui::card("steps", "Steps", hint, html! { div.pad { (step_list(cutover.0)) } })
-}
-
-fn title(cutover: Cutover) -> &'static str {
-    match cutover.0.stage() {
-        _ if cutover.0.needs_decision => "The leader waits for your decision",
-        _ if cutover.0.superseded => "The cutover was rolled back",
-        _ if cutover.has_late_writes() => "Somebody has written to the former primary",
-        _ if cutover.0.target_unreachable => "The target does not answer",
-        CutoverStage::Done if cutover.0.is_reverse_broken() => "Reverse replication is broken",
-        CutoverStage::Done if cutover.0.is_rollback() => "The former source is open for writes",
-        CutoverStage::Undone if cutover.0.is_rollback() => "The rollback was undone",
-        _ if cutover.0.is_rollback() => "The rollback is running",
-        CutoverStage::Preparing | CutoverStage::Blocking if cutover.0.rehearsal => "The rehearsal is running",
-        CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
-        CutoverStage::Committed => "The cutover is finishing",
-        CutoverStage::Done => "The target is open for writes",
-        CutoverStage::Undoing => "The cutover is being undone",
-        CutoverStage::Undone => "The source is open for writes",
-    }
 }
 
 fn began(frame: &Frame, cutover: Cutover) -> Markup {
