@@ -42,7 +42,7 @@ fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
     };
     html! {
         tr data-audit=(record.outcome) {
-            th.mono scope="row" { (record.command) }
+            th.mono scope="row" { (ui::unbroken(&record.command)) }
             td data-label="Result" {
                 (ui::badge(tone, &format::sentence(&record.outcome)))
                 @if record.error_code != 0 { small { "Error " (record.error_code) } }

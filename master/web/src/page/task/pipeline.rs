@@ -71,7 +71,7 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
                     @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
                     @if let Some(sync) = sync {
                         @if sync.seconds_behind_master >= 0 { (human::seconds(sync.seconds_behind_master)) " behind, " }
-                        @if let Some(position) = sync.applied_position() { "at " (position.file) ":" (position.offset) }
+                        @if let Some(position) = sync.applied_position() { span.word { "at " (position.file) ":" (position.offset) } }
                     }
                 }))
             }

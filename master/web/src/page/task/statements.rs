@@ -9,6 +9,7 @@ use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
+    format,
     frame::Frame,
     ui::{self, Tone},
 };
@@ -85,7 +86,7 @@ fn group(group: &pb::StatementGroup) -> Markup {
     let (open, folded) = group.statements.split_at(group.statements.len().min(1));
     html! {
         li data-effect=(group.effect) {
-            div { (ui::badge(tone, &group.effect)) }
+            div { (ui::badge(tone, &format::sentence(&group.effect))) }
             div.muted { @if calls > 0 { (plural(calls, "call")) } }
             div.stack {
                 p.message { (ui::prose(&group.msg)) }

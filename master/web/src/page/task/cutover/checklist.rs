@@ -10,6 +10,7 @@ use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs::cutover::CUTOVER},
+    format,
     frame::Frame,
     status::problem::suggested,
     ui::{self, Tone, form},
@@ -49,11 +50,12 @@ pub(super) fn finding_tone(finding: &pb::CutoverFinding) -> Tone {
 }
 
 fn badge(item: &pb::CutoverItem) -> Markup {
+    let state = format::sentence(&item.state);
     match item.state() {
         Some(ItemState::Ok) => ui::badge(Tone::Good, "OK"),
-        Some(ItemState::Blocks) => ui::badge(Tone::Bad, &item.state),
-        Some(ItemState::Warning | ItemState::Partial | ItemState::Accepted) => ui::badge(Tone::Warn, &item.state),
-        Some(ItemState::NotChecked) | None => ui::badge(Tone::Neutral, &item.state),
+        Some(ItemState::Blocks) => ui::badge(Tone::Bad, &state),
+        Some(ItemState::Warning | ItemState::Partial | ItemState::Accepted) => ui::badge(Tone::Warn, &state),
+        Some(ItemState::NotChecked) | None => ui::badge(Tone::Neutral, &state),
     }
 }
 
