@@ -234,8 +234,8 @@ bench-console: setup
 
 # Photographs every screen of the browser tests into the cache, and copies those that the manual shows to docs/images.
 .PHONY: screenshots
-SCREENSHOTS := overview-light-1280 task-dark-1600 error-light-1280 shards-light-1280 wizard-review-light-1280 \
-	cutover-checklist-light-1280 cutover-done-light-1280
+SCREENSHOTS := overview-light-1280 task-light-1280 error-light-1280 shards-light-1280 wizard-review-light-1280 \
+	mirror-light-1280 cutover-checklist-light-1280 cutover-done-light-1280
 ## Develop: Retake the manual's screenshots of the console
 screenshots: setup
 	mkdir -p $(CACHE)/screenshots

@@ -169,6 +169,7 @@ impl Page {
     }
 
     async fn screenshot(&self, width: u32) -> Result<Vec<u8>> {
+        self.evaluate("document.querySelector('.toast')?.remove()").await?;
         let height = self.evaluate("document.activeElement.blur(), document.body.offsetHeight").await?;
         let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1.5});
         let image = self.call("Page.captureScreenshot", json!({"clip": clip, "captureBeyondViewport": true})).await?;

@@ -49,10 +49,11 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop.orders"]);
     ensure!(page.all(NEXT, "id").await?.is_empty());
     ensure!(page.text("[data-total]").await?.starts_with("4 tables, about "));
-    page.audit("wizard-review").await?;
+    page.audit("wizard-missing-privilege").await?;
     it.sources[1].execute_as_root(&[fix.as_str()]).await?;
     page.follow("[value=check]").await?;
     page.text("[value=start]").await?;
+    page.audit("wizard-review").await?;
     ensure!(strings(&it.dmctl("operate-source show").await?["sources"], "/source").is_empty());
     page.follow("[value=start]").await?;
     compare_with_dmctl(&it).await?;
