@@ -353,7 +353,7 @@ async fn many_new_subtasks_take_an_empty_target_over_at_once(kind: ServerKind) -
     bench.own(1).await?;
     let take = async |task_idx: u32| {
         let mut target = bench.target(1);
-        target.subtask.task = TaskName::parse(&format!("tenant-{task_idx:02}"))?;
+        target.subtask.task = TaskName::parse(format!("tenant-{task_idx:02}"))?;
         anyhow::Ok(take_over(&target, OPTIONS).await?.taken.rows.len())
     };
     assert_eq!(futures::future::try_join_all((0..32).map(take)).await?, [2; 32]);
