@@ -4,13 +4,13 @@
 //! start, and refuses the commands that would delete or overwrite them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
     time::Duration,
 };
 
 use dm_config::SubtaskConfig;
-use dm_model::{TableName, TaskName, human};
+use dm_model::{SubtaskId, TableName, TaskName, human};
 use dm_mysql::inspector::Inspector;
 use dm_precheck::{Check, Finding};
 use dm_state::State;
@@ -33,9 +33,50 @@ const IDENTITY_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct SharedTables(BTreeMap<TableName, TaskName>);
 
+/// The subtasks of other tasks whose servers were asked for one task. `None` stands for another target server.
+///
+/// All subtasks of the task share the answers. Otherwise two tasks of 100 shards would need 10,000 listings.
+#[derive(Default)]
+struct Neighbours(BTreeMap<SubtaskId, Option<Neighbour>>);
+
+/// A subtask of another task that writes to the same server.
+struct Neighbour {
+    /// The target of each of its tables. `None` if they cannot be listed.
+    routes: Option<BTreeMap<TableName, TableName>>,
+}
+
+impl Neighbours {
+    async fn get(
+        &mut self,
+        context: &Context,
+        state: &State,
+        own: &SubtaskConfig,
+        id: &SubtaskId,
+    ) -> Option<&Neighbour> {
+        let neighbour = match self.0.entry(id.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let other = config_of(context, state, id).ok()?;
+                let is_neighbour = has_same_target(context, own, &other).await;
+                unknown.insert(if is_neighbour { Some(Neighbour { routes: routes(&other).await.ok() }) } else { None })
+            }
+        };
+        neighbour.as_ref()
+    }
+}
+
 impl SharedTables {
     /// Asks only the servers of tasks whose rules could lead to one of the subtask's target tables.
     pub(crate) async fn of(context: &Context, state: &State, own: &SubtaskConfig) -> Result<Self, Error> {
+        Self::among(&mut Neighbours::default(), context, state, own).await
+    }
+
+    async fn among(
+        neighbours: &mut Neighbours,
+        context: &Context,
+        state: &State,
+        own: &SubtaskConfig,
+    ) -> Result<Self, Error> {
         let mut shared = Self::default();
         let others = if own.mode.has_target() { destinations(context, state, &own.id.task).await? } else { Vec::new() };
         if others.is_empty() {
@@ -48,18 +89,18 @@ impl SharedTables {
             if targets.is_empty() {
                 continue;
             }
-            let Ok(other) = config_of(context, state, &destination.subtask) else { continue };
-            if !has_same_target(context, own, &other).await {
-                continue;
-            }
+            let other = &destination.subtask;
+            let Some(neighbour) = neighbours.get(context, state, own, other).await else { continue };
             // If its tables cannot be listed, its rules decide.
-            if let Ok(mut theirs) = routes(&other).await {
+            if let Some(routes) = &neighbour.routes {
                 // These are our own rows, as when one task has copied a table and the next replicates it.
-                theirs.retain(|table, target| other.id.source != own.id.source || ours.get(table) != Some(&*target));
-                let theirs: BTreeSet<String> = theirs.values().map(folded).collect();
+                let is_same_source = other.source == own.id.source;
+                let foreign =
+                    routes.iter().filter(|&(table, target)| !is_same_source || ours.get(table) != Some(target));
+                let theirs: BTreeSet<String> = foreign.map(|(_, target)| folded(target)).collect();
                 targets.retain(|it| theirs.contains(&folded(it)));
             }
-            shared.0.extend(targets.into_iter().map(|it| (it.clone(), other.id.task.clone())));
+            shared.0.extend(targets.into_iter().map(|it| (it.clone(), other.task.clone())));
         }
         Ok(shared)
     }
@@ -77,8 +118,10 @@ impl SharedTables {
 /// The precheck's warning, with one finding for each other task. Other checks report unreachable servers.
 pub(super) async fn warning(context: &Context, state: &State, subtasks: &[SubtaskConfig]) -> Option<Check> {
     let mut by_task: BTreeMap<TaskName, BTreeSet<TableName>> = BTreeMap::new();
+    let mut neighbours = Neighbours::default();
     for subtask in subtasks {
-        for (table, other) in Box::pin(SharedTables::of(context, state, subtask)).await.unwrap_or_default().0 {
+        let shared = Box::pin(SharedTables::among(&mut neighbours, context, state, subtask)).await;
+        for (table, other) in shared.unwrap_or_default().0 {
             by_task.entry(other).or_default().insert(table);
         }
     }
