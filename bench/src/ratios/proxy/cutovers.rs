@@ -55,7 +55,9 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         writeln!(out, "  {n_commits} transactions: no error, no closed connection, no lost or doubled write")?;
         verdicts.add(format!("{what}: longest stall"), Goal::AtMost(500.0), " ms", Series::from_iter([stalls.max()]));
         verdicts.add(format!("{what}: stall, ms"), Goal::None, "", stalls);
-        verdicts.add(format!("{what}: transactions"), Goal::AtLeast(980.0), "/s", achieved);
+        // A rate above the default is meant to saturate the machine.
+        let expected = f64::from(rate.min(TRANSACTIONS_PER_SECOND));
+        verdicts.add(format!("{what}: transactions"), Goal::AtLeast(0.98 * expected), "/s", achieved);
     }
     Ok(())
 }
