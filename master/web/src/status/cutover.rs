@@ -53,6 +53,9 @@ impl Cutover<'_> {
             CutoverStage::Done if self.0.is_reverse_broken() => "Reverse replication is broken",
             CutoverStage::Done if !self.0.outstanding_commands.is_empty() => "A traffic command is outstanding",
             CutoverStage::Done if self.0.is_rollback() => "The former source is open for writes",
+            CutoverStage::Undone if self.0.is_rollback() && self.0.cause() == Some(UndoCause::NotReady) => {
+                "The rollback was refused"
+            }
             CutoverStage::Undone if self.0.is_rollback() => "The rollback was undone",
             _ if self.0.is_rollback() => "The rollback is running",
             CutoverStage::Preparing | CutoverStage::Blocking if self.0.rehearsal => "The rehearsal is running",

@@ -188,6 +188,20 @@ fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
 }
 
 #[test]
+fn a_refused_rollback_does_not_call_the_source_writable() {
+    let refused = pb::CutoverStatus {
+        rollback: "reverse".into(),
+        cause: "not-ready".into(),
+        can_roll_back: true,
+        sources: vec![pb::CutoverSource { block: "accounts".into(), ..Default::default() }],
+        ..cutover(CutoverStage::Undone, &[])
+    };
+    let html = tab(&frame(""), refused, None);
+    assert!(html.contains("The rollback was refused") && html.contains("only the target is writable"), "{html}");
+    assert!(!html.contains("the source is writable"), "{html}");
+}
+
+#[test]
 fn a_merge_has_five_steps_but_no_proxy() {
     let html = summary(&Setup { replicates: true, merges_shards: true, ..Setup::default() }, None);
     assert_eq!(html.matches("data-step=").count(), 5);

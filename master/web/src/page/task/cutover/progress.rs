@@ -109,6 +109,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     };
     let (block, means) = match status.sources.first().and_then(|source| BlockKind::parse(&source.block)) {
         None => (UNKNOWN, "not planned yet"),
+        _ if cutover.is_over() && cutover.is_on_target() => ("Former source", "only the target is writable"),
         _ if cutover.is_over() => ("Lifted", "the source is writable"),
         _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => ("Mixed", "differs by source"),
         Some(BlockKind::Accounts) => ("Accounts", "locks the application's accounts"),
