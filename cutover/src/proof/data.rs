@@ -155,7 +155,7 @@ async fn unfinished(
 /// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.
 fn unwatched(inventory: &Inventory, statuses: &[&Status], oldest: UnixMillis) -> Option<ProofProblem> {
     let of_validator = statuses.iter().find_map(|status| match status.target_watch {
-        TargetWatch::NoBinlog => Some("it writes no binlog, or filters it by database".to_owned()),
+        TargetWatch::NoBinlog => Some("the target has no binlog, or filters it by database".to_owned()),
         TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
         TargetWatch::On | TargetWatch::Off => None,
     });
