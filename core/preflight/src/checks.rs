@@ -28,13 +28,17 @@ use crate::{
 
 type Result<T> = std::result::Result<T, Report>;
 
+/// The format is reported even while the binlog is off, so that one restart of the server is enough.
+const ROW_LOGGING: &[Requirement] = &[Requirement::Binlog, Requirement::RowFormat, Requirement::FullRowImage];
+
 /// The result of checks that have passed.
 #[derive(Debug)]
 pub struct Passed {
     /// The target has a checkpoint of the task.
     pub has_checkpoint: bool,
-    /// For each server, a heading and the GRANT statements that the copy can start without. Empty if none is missing.
-    pub grants: String,
+    /// The GRANT statements and the target's settings that only steps after the copy need, as lines of text with a
+    /// heading for each server. Empty if none is missing.
+    pub later_fixes: String,
 }
 
 /// Checks the servers, given the selected tables of each source.
@@ -50,10 +54,14 @@ pub async fn check(
 ) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
-    let settings: Vec<Report> = sources.iter().flat_map(|source| wrong_settings(migration, source)).collect();
+    let settings: Vec<Report> = sources.iter().flat_map(|source| source_settings(migration, source)).collect();
     let wanted = migration.target_tables(selected)?;
     let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await;
-    let grants = all_missing(settings, grants)?;
+    let of_target = target_settings(migration, &target);
+    let later_fixes = match all_missing(settings, grants) {
+        Ok(grants) => lines(&grants, &of_target),
+        Err(error) => return Err(Report { workaround: lines(&error.workaround, &of_target), ..error }),
+    };
     let mut target = Target::read(target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
     if !has_checkpoint || intent == Intent::StartOver {
@@ -66,7 +74,7 @@ pub async fn check(
             target.check_same_tables(&wanted).await?;
         }
     }
-    Ok(Passed { has_checkpoint, grants })
+    Ok(Passed { has_checkpoint, later_fixes })
 }
 
 fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Server) -> Result<()> {
@@ -90,19 +98,32 @@ fn is_same_server(one: &Server, other: &Server) -> bool {
 }
 
 /// One report for each setting of the source that prevents the migration.
-fn wrong_settings(migration: &Migration, source: &Server) -> Vec<Report> {
-    let facts = source.facts();
-    let requirements: &[Requirement] = match (facts.is_tidb, migration.copy_only) {
+fn source_settings(migration: &Migration, source: &Server) -> Vec<Report> {
+    let requirements: &[Requirement] = match (source.facts().is_tidb, migration.copy_only) {
         // A copy needs no binlog, but TiDB offers no lock for a read view either.
         (true, _) => &[Requirement::Binlog],
         (false, true) => &[],
-        // The format is reported even while the binlog is off, so that one restart of the server is enough.
-        (false, false) => &[Requirement::Binlog, Requirement::RowFormat, Requirement::FullRowImage],
+        (false, false) => ROW_LOGGING,
     };
+    wrong_settings(source, requirements)
+}
+
+/// The target's settings that prevent reverse replication, each with its fix. Empty if there are none.
+fn target_settings(migration: &Migration, target: &Server) -> String {
+    let requirements = if privileges::expects_reverse_task(migration, target) { ROW_LOGGING } else { &[] };
+    let Some(wrong) = wrong_settings(target, requirements).into_iter().reduce(joined) else { return String::new() };
+    format!(
+        "Unless you cut over with --no-reverse, DM needs the target's binlog for reverse replication: {}.\n{}",
+        wrong.message, wrong.workaround
+    )
+}
+
+fn wrong_settings(server: &Server, requirements: &[Requirement]) -> Vec<Report> {
+    let facts = server.facts();
     let report = |violation: Violation| {
         let Fix { advice, statement } = violation.fix(facts.provider);
-        let command = statement.map(|statement| format!(" Run this on {}:\n  {statement}", source.title));
-        refusal(violation.code(), format!("on {}, {violation}", source.title))
+        let command = statement.map(|statement| format!(" Run this on {}:\n  {statement}", server.title));
+        refusal(violation.code(), format!("on {}, {violation}", server.title))
             .with_workaround(advice + &command.unwrap_or_default())
     };
     requirements.iter().filter_map(|requirement| requirement.check(facts)).map(report).collect()
@@ -124,8 +145,13 @@ fn all_missing(settings: Vec<Report>, grants: Result<String>) -> Result<String> 
 
 fn joined(first: Report, second: Report) -> Report {
     let message = format!("{}; {}", first.message, second.message);
-    let workaround = format!("{}\n{}", first.workaround, second.workaround);
+    let workaround = lines(&first.workaround, &second.workaround);
     Report { message, workaround, ..first }
+}
+
+/// One text below the other. Either may be empty.
+fn lines(first: &str, second: &str) -> String {
+    format!("{first}\n{second}").trim().to_owned()
 }
 
 /// The target with its tables.

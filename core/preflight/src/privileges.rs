@@ -24,6 +24,7 @@ struct Side<'a> {
     server: &'a mut Server,
     grants: Grants,
     has_performance_schema: bool,
+    /// Creating a trigger or function will need a further privilege, because the server logs it.
     distrusts_creators: bool,
     databases: Databases,
     duties: Vec<Duty>,
@@ -42,9 +43,9 @@ pub(crate) async fn check(
     target: &mut Server,
     wanted: &BTreeSet<TableName>,
 ) -> Result<String, Report> {
-    let has_binlog = target.facts().log_bin && !target.facts().is_tidb;
-    // From TiDB, a rollback by comparison blocks the target and writes to the source, too.
-    let is_reversible = (has_binlog || target.facts().is_tidb) && !migration.copy_only && !migration.is_merge();
+    // The same output asks for each binlog that is needed, so the privileges are those of servers that have it.
+    let has_binlog = expects_reverse_task(migration, target) || (target.facts().log_bin && !target.facts().is_tidb);
+    let is_reversible = is_reversible(migration);
     let (mut sides, mut unmatched, mut may_have_objects) = (Vec::new(), None, false);
     for ((source, server), tables) in migration.sources.iter().zip(sources).zip(selected) {
         let mut side = Side::read(server, source.database_patterns(), tables).await?;
@@ -70,7 +71,7 @@ pub(crate) async fn check(
         lacking.map(|it| format!("{} lacks {} on {}", it.grants.account(), it.essential.join(", "), it.server.title));
     match (unmatched, lacking.collect::<Vec<_>>().join("; ")) {
         (Some(text), _) => {
-            let fix = format!("Check the spelling. If it is right, the user lacks privileges.\n{grants}");
+            let fix = format!("Check the name of the database. If it is correct, the user lacks privileges.\n{grants}");
             Err(refusal(PRIVILEGES, text).with_workaround(fix))
         }
         (None, text) if text.is_empty() => Ok(grants),
@@ -79,6 +80,16 @@ pub(crate) async fn check(
             Err(refusal(PRIVILEGES, text).with_workaround(fix))
         }
     }
+}
+
+/// Whether a cutover will by default start a task that reads the target's binlog.
+pub(crate) fn expects_reverse_task(migration: &Migration, target: &Server) -> bool {
+    is_reversible(migration) && !target.facts().is_tidb
+}
+
+/// Whether a rollback will block the target and write to the source, by reverse replication or by comparison.
+fn is_reversible(migration: &Migration) -> bool {
+    !migration.copy_only && !migration.is_merge()
 }
 
 impl<'a> Side<'a> {
@@ -103,7 +114,7 @@ impl<'a> Side<'a> {
         Ok(Self {
             grants: server.grants().await?,
             has_performance_schema: server.has_performance_schema().await?,
-            distrusts_creators: server.distrusts_creators().await?,
+            distrusts_creators: !server.trusts_function_creators().await?,
             server,
             databases,
             duties: Vec::new(),
@@ -149,6 +160,7 @@ impl<'a> Side<'a> {
             return;
         }
         self.duties.extend([&[Duty::ReadAccounts][..], Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
+        self.distrusts_creators &= has_binlog;
         if has_binlog {
             self.duties.extend(Duty::REPLICATE);
         }

@@ -143,9 +143,9 @@ impl Server {
         self.inspector.is_on("performance_schema").await.map_err(|error| self.failed(&error))
     }
 
-    /// Whether creating a trigger or function needs a further privilege.
-    pub(crate) async fn distrusts_creators(&mut self) -> Result<bool, Report> {
-        self.inspector.distrusts_creators().await.map_err(|error| self.failed(&error))
+    /// Whether creating a trigger or function needs no further privilege, even with a binlog.
+    pub(crate) async fn trusts_function_creators(&mut self) -> Result<bool, Report> {
+        self.inspector.is_on("log_bin_trust_function_creators").await.map_err(|error| self.failed(&error))
     }
 
     /// The databases that have views or stored programs, as far as the user can see.

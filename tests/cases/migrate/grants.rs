@@ -132,6 +132,43 @@ async fn the_first_output_is_enough_for_mysql() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_first_output_is_enough_for_servers_without_binlogs() -> Result<()> {
+    // These are MariaDB's defaults.
+    let options = ServerOptions::default().with("--skip-log-bin").with("--binlog-format=MIXED");
+    let mut shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, options).await?;
+    shop.add_application().await?;
+    for server in [&shop.source, &shop.target] {
+        server.execute_as_root(&["CREATE USER mover", "GRANT USAGE ON *.* TO dm WITH GRANT OPTION"]).await?;
+    }
+    let trigger = "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (1)";
+    shop.source.execute_as_root(&[trigger]).await?;
+
+    let line = "mysql://mover@SRC/shop mysql://mover@DST";
+    let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
+    for server in [&mut shop.source, &mut shop.target] {
+        ensure!(output.contains(&format!(":{}, log_bin is OFF", server.port())), "{output}");
+        server.restart_with(&["--log-bin=mysql-bin"]).await?;
+    }
+    run_printed(&shop, &output).await?;
+
+    let run = shop.migrate(line)?.prints("In sync").await?;
+    ensure!(!run.output().contains("Run this on"), "{}", run.output());
+    for verb in ["cutover", "rollback"] {
+        shop.dmctl().ok(&[verb, "shop", "--accounts", "shop_app"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_copy_starts_without_a_binlog_in_the_target() -> Result<()> {
+    let mut shop = Shop::start().await?;
+    shop.target.restart_with(&["--skip-log-bin"]).await?;
+    let output = shop.migrate("SRC/shop DST")?.prints("In sync").await?.output();
+    ensure!(output.contains("log_bin is OFF") && output.contains("--no-reverse"), "{output}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_copy_starts_without_the_privileges_of_the_cutover() -> Result<()> {
     let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, ServerOptions::default()).await?;
     let reader = ["GRANT SELECT ON shop.* TO mover", "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"];

@@ -25,9 +25,10 @@ pub(super) async fn run(
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }
     screen.print("Target", &format!("{} at {}", printable(&servers.target.product()), migration.target.address()));
-    let Passed { has_checkpoint, grants } = dm_preflight::check(migration, servers, &selected, intent).await?;
-    if !grants.is_empty() {
-        screen.print("Grants", &printable(&format!("The copy can start, but later steps lack privileges.\n{grants}")));
+    let Passed { has_checkpoint, later_fixes } = dm_preflight::check(migration, servers, &selected, intent).await?;
+    if !later_fixes.is_empty() {
+        let text = format!("The copy can start, but later steps need these changes.\n{later_fixes}");
+        screen.print("Missing", &printable(&text));
     }
     Ok(has_checkpoint)
 }

@@ -92,12 +92,12 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
     let migration = plan(context, draft)?;
     let mut review = Review::new(draft, &migration, &context.cluster.client_addresses().join(","))?;
     review.findings = match Box::pin(preflight(context, draft, migration)).await {
-        Ok((files, grants)) => {
+        Ok((files, fix)) => {
             let found =
                 Box::pin(check(context, &files)).await.unwrap_or_else(|error| vec![Finding::parse(&error.text())]);
-            let text = "later steps, such as the cutover, need more privileges. You can grant them after the start";
-            let later =
-                (!grants.is_empty()).then(|| Finding { severity: Severity::Note, fix: grants, ..Finding::parse(text) });
+            let text =
+                "later steps, such as the cutover, need changes on the servers. You can make them after the start";
+            let later = (!fix.is_empty()).then(|| Finding { severity: Severity::Note, fix, ..Finding::parse(text) });
             found.into_iter().chain(later).collect()
         }
         Err(error) => vec![error.into()],
@@ -118,7 +118,7 @@ fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
     Ok(migration)
 }
 
-/// Returns the files for the cluster if the migration can begin with a new copy, and [`Passed::grants`].
+/// Returns the files for the cluster if the migration can begin with a new copy, and [`Passed::later_fixes`].
 async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -> Result<(Files, String), Report> {
     let mut sources = log_in_all(context, draft).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let target = sources.pop().expect("invariant: the last login is that of the target");
@@ -128,10 +128,10 @@ async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -
         let tables = server.tables().await?;
         selected.push(tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect());
     }
-    let Passed { has_checkpoint, grants } =
+    let Passed { has_checkpoint, later_fixes } =
         dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume).await?;
     decide(&migration, Intent::Resume, History { task: None, has_checkpoint, is_own_cluster: false })?;
-    Ok((draft.files(&migration), grants))
+    Ok((draft.files(&migration), later_fixes))
 }
 
 /// The precheck of `check-task`, for sources that the cluster does not have yet.
