@@ -13,15 +13,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Debug, Parser)]
 #[command(name = "dm-bench")]
 struct Flags {
-    /// smaller data and fewer rounds
+    /// smaller data and fewer repetitions
     #[arg(long)]
     quick: bool,
     /// only these parts
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
-    /// rounds of each contender
+    /// repetitions of each contender
     #[arg(long)]
-    rounds: Option<usize>,
+    repetitions: Option<usize>,
     /// the target writes a binlog, for both contenders
     #[arg(long)]
     target_binlog: bool,
@@ -87,7 +87,7 @@ fn main() -> ExitCode {
                 let options = Options {
                     quick: flags.quick,
                     parts: if flags.only.is_empty() { Part::value_variants().to_vec() } else { flags.only },
-                    n_rounds: flags.rounds,
+                    n_repetitions: flags.repetitions,
                     target_binlog: flags.target_binlog,
                     worker_count: flags.worker_count,
                     batch: flags.batch,

@@ -58,7 +58,7 @@ pub enum Part {
     Proof,
     /// The same with 1,000 tables of one row.
     ProofTables,
-    /// Production profile: the latency of an application during validation's first round.
+    /// Production profile: the latency of an application during validation's first pass.
     ProofLoad,
     /// Catching up on four tables, target at `innodb_flush_log_at_trx_commit=1`.
     Sync1,
@@ -103,7 +103,7 @@ pub enum Part {
 pub struct Options {
     pub quick: bool,
     pub parts: Vec<Part>,
-    pub n_rounds: Option<usize>,
+    pub n_repetitions: Option<usize>,
     pub target_binlog: bool,
     pub worker_count: Option<u32>,
     pub batch: Option<u32>,
@@ -116,33 +116,33 @@ pub struct Options {
 }
 
 impl Options {
-    fn n_rounds(&self) -> usize {
-        self.n_rounds.unwrap_or(if self.quick { 2 } else { 5 })
+    fn n_repetitions(&self) -> usize {
+        self.n_repetitions.unwrap_or(if self.quick { 2 } else { 5 })
     }
 
     /// How long a measurement without servers runs, and how often.
     fn pace(&self) -> Pace {
         if self.quick {
-            Pace { round: Duration::from_millis(200), n_rounds: 2 }
+            Pace { repetition: Duration::from_millis(200), n_repetitions: 2 }
         } else {
-            Pace { round: Duration::from_secs(1), n_rounds: 3 }
+            Pace { repetition: Duration::from_secs(1), n_repetitions: 3 }
         }
     }
 }
 
-/// Of measurements within this process. The best round counts, as disturbances only make slower.
+/// Of measurements within this process. The best repetition counts, as disturbances only make slower.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
-    round: Duration,
-    n_rounds: usize,
+    repetition: Duration,
+    n_repetitions: usize,
 }
 
 impl Pace {
-    /// Rows per second of this thread's CPU time of `work`, which does some and tells how many, in one round.
+    /// Rows per second of this thread's CPU time of `work`, which does some and tells how many, in one repetition.
     fn rows_per_second(self, mut work: impl FnMut() -> Result<u64>) -> Result<f64> {
         let (begun, before) = (Instant::now(), process::thread_cpu_seconds()?);
         let mut n_rows = 0;
-        while begun.elapsed() < self.round {
+        while begun.elapsed() < self.repetition {
             n_rows += work()?;
         }
         Ok(n_rows as f64 / (process::thread_cpu_seconds()? - before).max(1e-6))

@@ -34,9 +34,9 @@ pub struct Options {
     /// only these parts
     #[arg(long, value_enum, value_delimiter = ',', default_value = "copy,replication,index")]
     only: Vec<Part>,
-    /// rounds of each contender
+    /// repetitions of each contender
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
-    rounds: u64,
+    repetitions: u64,
     /// rows of the copy
     #[arg(long, default_value_t = 400_000, value_parser = clap::value_parser!(u64).range(100..))]
     copy_rows: u64,
@@ -62,15 +62,15 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     if cfg!(debug_assertions) {
         writeln!(out, "  built with debug assertions: figures of our side are too low")?;
     }
-    // Creates the meta tables, so that no round pays for them.
+    // Creates the meta tables, so that no repetition pays for them.
     pair.begin().await?.drain().await?;
     let mut verdicts = Verdicts::default();
     for part in &options.only {
         match part {
-            Part::Copy => copy::run(&mut pair, (options.rounds, options.copy_rows), out, &mut verdicts).await?,
+            Part::Copy => copy::run(&mut pair, (options.repetitions, options.copy_rows), out, &mut verdicts).await?,
             Part::Replication => {
                 let size = replication::Size {
-                    n_rounds: options.rounds,
+                    n_repetitions: options.repetitions,
                     n_transactions: options.transactions,
                     n_connections: options.worker_count,
                 };

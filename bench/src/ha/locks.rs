@@ -74,23 +74,23 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// In each round all shards rename a column. One shard of each lock comes after the locks were listed.
+/// In each repetition all shards rename a column. One shard of each lock comes after the locks were listed.
 async fn measure(dmctl: &Dmctl, mut sources: Vec<Shards>, n_locks: usize, table: &mut Table) -> Result<()> {
     ensure!(sources.len() == SOURCES.len(), "not all subtasks are assigned");
     let what = format!("{} shards in {n_locks} lock(s)", SOURCES.len() * N_TABLES);
     let mut listed = Samples::new(format!("{what}: shard-ddl-lock"), " ms", Limit::max(1000.0));
     let mut resolved = Samples::new(format!("{what}: last DDL until all go on"), " ms", Limit::max(5000.0));
     try_join_all(sources.iter_mut().map(Shards::settle)).await?;
-    for round in 0..N_SAMPLES {
+    for repetition in 0..N_SAMPLES {
         for (at, shards) in sources.iter_mut().enumerate() {
-            shards.rename(round, if at == 0 { n_locks..N_TABLES } else { 0..N_TABLES })?;
+            shards.rename(repetition, if at == 0 { n_locks..N_TABLES } else { 0..N_TABLES })?;
             shards.ask().await?;
         }
         let begun = Instant::now();
         let text = dmctl.run(&["shard-ddl-lock"]).await?.stdout;
         listed.push_ms(begun.elapsed(), Duration::ZERO);
         ensure!(text.matches("\"ID\"").count() == n_locks, "not {n_locks} locks: {text:.2000}");
-        sources[0].rename(round, 0..n_locks)?;
+        sources[0].rename(repetition, 0..n_locks)?;
         let begun = Instant::now();
         let n_executed: usize = try_join_all(sources.iter_mut().map(Shards::settle)).await?.into_iter().sum();
         resolved.push_ms(begun.elapsed(), Duration::ZERO);

@@ -20,8 +20,8 @@ use super::{
 };
 use dm_tests::probe::{self, Member};
 
-const ROUND: Duration = Duration::from_secs(3);
-const N_ROUNDS: usize = 5;
+const REPETITION: Duration = Duration::from_secs(3);
+const N_REPETITIONS: usize = 5;
 const N_CLIENTS: [usize; 3] = [1, 32, 128];
 const VALUE_BYTES: usize = 200;
 const N_KEYS: usize = 1000;
@@ -34,9 +34,9 @@ pub enum Until {
     Writes(usize),
 }
 
-/// What a round gave.
+/// What a repetition gave.
 #[derive(Debug, Clone)]
-pub struct Round {
+pub struct Repetition {
     pub per_second: f64,
     /// Milliseconds of each write, sorted.
     pub times: Vec<f64>,
@@ -46,7 +46,7 @@ pub struct Round {
 ///
 /// # Errors
 /// A write fails.
-pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Result<Round> {
+pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Result<Repetition> {
     let begun = Instant::now();
     let n_begun = Arc::new(AtomicUsize::new(0));
     let clients: Vec<_> = (0..n_clients)
@@ -75,10 +75,10 @@ pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Res
         times.extend(client.await.context("end a client")??);
     }
     times.sort_by(f64::total_cmp);
-    Ok(Round { per_second: times.len() as f64 / begun.elapsed().as_secs_f64(), times })
+    Ok(Repetition { per_second: times.len() as f64 / begun.elapsed().as_secs_f64(), times })
 }
 
-/// What we want of our own writes. Of several rounds the median counts.
+/// What we want of our own writes. Of several repetitions the median counts.
 #[derive(Debug, Clone, Copy)]
 struct Goals {
     rate: Limit,
@@ -105,8 +105,8 @@ pub async fn run(env: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut
     let theirs = etcd.leader().await?;
     for n_clients in N_CLIENTS {
         let name = |what: &str| format!("{what}, {n_clients} clients");
-        let mut ratio =
-            Samples::new(name("writes per second, ours / etcd 3.4's"), "×", Limit::at_least(0.8)).wanting(N_ROUNDS);
+        let mut ratio = Samples::new(name("writes per second, ours / etcd 3.4's"), "×", Limit::at_least(0.8))
+            .wanting(N_REPETITIONS);
         let goals = goals(n_clients);
         let mut own_rate = Samples::new(name("  ours: writes/s"), "/s", Limit::NONE).with_goal(goals.rate);
         let mut their_rate = Samples::new(name("  etcd 3.4: writes/s"), "/s", Limit::NONE);
@@ -115,8 +115,8 @@ pub async fn run(env: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut
         let mut their_p99 = Samples::new(name("  etcd 3.4: p99 of a write"), " ms", Limit::NONE);
         while ratio.wants_more() {
             let begun = Instant::now();
-            let ours = write(&own, n_clients, Until::Time(ROUND)).await?;
-            let etcds = write(&theirs, n_clients, Until::Time(ROUND)).await?;
+            let ours = write(&own, n_clients, Until::Time(REPETITION)).await?;
+            let etcds = write(&theirs, n_clients, Until::Time(REPETITION)).await?;
             let p99 = disk.p99(begun);
             ratio.push(ours.per_second / etcds.per_second.max(0.001), p99);
             own_rate.push(ours.per_second, p99);

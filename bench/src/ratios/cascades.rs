@@ -24,10 +24,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let n_transactions = if options.quick { 40_000 } else { 100_000 };
     writeln!(out, "cascades: {n_transactions} transactions, one in a hundred deletes a parent")?;
     let mut ratios = Series::default();
-    for round in 1..=options.n_rounds() {
+    for repetition in 1..=options.n_repetitions() {
         let with = rate(Deleter::ForeignKeys, n_transactions).await?;
         let without = rate(Deleter::Application, n_transactions).await?;
-        writeln!(out, "  round {round}: {with:.0} transactions/s with cascades, {without:.0} without")?;
+        writeln!(out, "  repetition {repetition}: {with:.0} transactions/s with cascades, {without:.0} without")?;
         ratios.push(with / without);
     }
     verdicts.add("cascades: speed over that without foreign keys".to_owned(), Goal::AtLeast(0.5), "×", ratios);

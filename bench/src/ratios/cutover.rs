@@ -54,7 +54,7 @@ type Pause = (Instant, Instant);
 /// # Errors
 /// A program or a cutover fails, or an acknowledged write is lost.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
-    let n_cutovers = options.n_rounds.unwrap_or(if options.quick { 2 } else { 6 });
+    let n_cutovers = options.n_repetitions.unwrap_or(if options.quick { 2 } else { 6 });
     let rate = options.cutover_rate.unwrap_or(TRANSACTIONS_PER_SECOND);
     for n_tables in TABLE_COUNTS {
         writeln!(out, "cutover: {n_tables} tables, {rate} transactions/s")?;

@@ -43,15 +43,15 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         let n_events = ours.events.len();
         theirs.keep_readable();
         ours.events.retain(|(frame, ..)| theirs.events.iter().any(|(other, ..)| other == frame));
-        let (n_ours, n_theirs) = (ours.round()?, theirs.round());
+        let (n_ours, n_theirs) = (ours.repetition()?, theirs.repetition());
         if n_ours == 0 {
             writeln!(out, "  {name}: nothing that both can read")?;
             continue;
         }
         let (mut best_ours, mut best_theirs) = (0.0_f64, 0.0_f64);
-        for _ in 0..pace.n_rounds {
-            best_ours = best_ours.max(pace.rows_per_second(|| ours.round())?);
-            best_theirs = best_theirs.max(pace.rows_per_second(|| Ok(theirs.round()))?);
+        for _ in 0..pace.n_repetitions {
+            best_ours = best_ours.max(pace.rows_per_second(|| ours.repetition())?);
+            best_theirs = best_theirs.max(pace.rows_per_second(|| Ok(theirs.repetition()))?);
         }
         let n_left_out = n_events - ours.events.len();
         let n_columns = ours.n_columns();
@@ -112,7 +112,7 @@ impl<'a> Ours<'a> {
     }
 
     /// Decodes every row and gives how many images there were.
-    fn round(&self) -> Result<u64> {
+    fn repetition(&self) -> Result<u64> {
         let mut n_rows = 0;
         for (_, table, rows) in &self.events {
             let mut reader = rows.reader(&table.plan).context("read rows")?;
@@ -161,7 +161,7 @@ impl Theirs {
     }
 
     /// Decodes every row and gives how many images there were.
-    fn round(&self) -> u64 {
+    fn repetition(&self) -> u64 {
         let mut n_rows = 0;
         for (_, map, rows) in &self.events {
             for (before, after) in rows.rows(map).flatten() {
@@ -182,7 +182,7 @@ mod tests {
         for (name, flavor, file) in RECORDED {
             let frames = frames(file).unwrap();
             let ours = Ours::prepare(flavor, &frames).unwrap();
-            assert!(ours.round().unwrap() > 0, "{name}");
+            assert!(ours.repetition().unwrap() > 0, "{name}");
             assert!(ours.n_columns() >= 4, "{name}");
         }
     }
@@ -192,6 +192,6 @@ mod tests {
         let frames = frames(RECORDED[0].2).unwrap();
         let mut theirs = Theirs::prepare(&frames);
         theirs.keep_readable();
-        assert!(theirs.round() > 0);
+        assert!(theirs.repetition() > 0);
     }
 }

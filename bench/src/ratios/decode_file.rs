@@ -14,7 +14,7 @@ use super::{
     process,
 };
 
-/// Prints rates of all rounds.
+/// Prints rates of all repetitions.
 ///
 /// # Errors
 /// The file cannot be read or decoded.
@@ -24,7 +24,7 @@ pub fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut V
     let frames = decode::frames(&file)?;
     let (mut per_cpu, mut mb_per_cpu) = (Series::default(), Series::default());
     let mut n_rows = 0;
-    for _ in 0..options.n_rounds().max(3) {
+    for _ in 0..options.n_repetitions().max(3) {
         let before = process::thread_cpu_seconds()?;
         n_rows = decode_all(&frames)?;
         let seconds = (process::thread_cpu_seconds()? - before).max(1e-3);

@@ -39,7 +39,7 @@ impl Machine {
 }
 
 impl Machine {
-    /// For a line of a round.
+    /// For a line of a repetition.
     pub fn brief(&self) -> String {
         let one = self.load.split(' ').next().unwrap_or_default();
         format!("load {one}, fdatasync {} µs", self.sync_median_us)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Values of one figure over all rounds.
+/// Values of one figure over all repetitions.
 #[derive(Debug, Clone, Default)]
 pub struct Series(Vec<f64>);
 

@@ -1,7 +1,7 @@
 //! The full copy of sysbench's tables: our worker beside `mariadb-dump | mariadb` and beside mydumper and myloader with as many
 //! threads.
 //!
-//! Each run gets an empty target; the time is from the start of the programs to their end. After the first round the rows are
+//! Each run gets an empty target; the time is from the start of the programs to their end. After the first repetition the rows are
 //! compared with the source's.
 
 use std::{
@@ -59,7 +59,7 @@ struct Outcome {
     idle_share: f64,
 }
 
-/// Measurements of a contender over all rounds.
+/// Measurements of a contender over all repetitions.
 #[derive(Debug, Default)]
 struct Measurements {
     rows_per_second: Series,
@@ -70,7 +70,7 @@ struct Measurements {
     idle: Series,
 }
 
-/// Runs all rounds.
+/// Runs all repetitions.
 ///
 /// # Errors
 /// A contender fails, or leaves other rows than the source has.
@@ -88,16 +88,16 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
         .map(|contender| (contender, Measurements::default()))
         .collect();
     let (mut over_pipe, mut over_files) = (Series::default(), Series::default());
-    for round in 0..options.n_rounds() {
+    for repetition in 0..options.n_repetitions() {
         let mut seconds = [0.0_f64; 3];
         let n = measurements.len();
-        for (contender, measurements) in measurements.iter_mut().cycle_from(round % n) {
+        for (contender, measurements) in measurements.iter_mut().cycle_from(repetition % n) {
             let machine = Machine::measure()?.brief();
             let (outcome, target) = one(*contender, &source).await.with_context(|| contender.to_string())?;
             writeln!(
                 out,
-                "  round {} {contender:<24} {:.2} s, CPU s: programs {:.2}, target {:.2}, source {:.2}; idle {:.0} % [{machine}]",
-                round + 1,
+                "  repetition {} {contender:<24} {:.2} s, CPU s: programs {:.2}, target {:.2}, source {:.2}; idle {:.0} % [{machine}]",
+                repetition + 1,
                 outcome.seconds,
                 outcome.programs_cpu,
                 outcome.target_cpu,
@@ -105,7 +105,7 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
                 100.0 * outcome.idle_share
             )?;
             out.flush()?;
-            if round == 0 {
+            if repetition == 0 {
                 let found = data::checksums(&target).await?;
                 ensure!(found == sums, "{contender} left other rows: {found:?}, not {sums:?}");
             }
@@ -138,7 +138,7 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
     Ok(())
 }
 
-/// The order changes from round to round.
+/// The order changes from repetition to repetition.
 trait CycleFrom<'a, T: 'a> {
     fn cycle_from(self, first: usize) -> impl Iterator<Item = &'a mut T>;
 }

@@ -26,10 +26,10 @@ const N_ROWS: i64 = 200;
 /// The table definition or a row is refused.
 pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
     let mut best = [0.0_f64; 3];
-    for _ in 0..pace.n_rounds {
+    for _ in 0..pace.n_repetitions {
         for (best, kind) in best.iter_mut().zip([Kind::Inserts, Kind::Updates, Kind::Mixed]) {
             let work = Work::new(kind)?;
-            *best = best.max(pace.rows_per_second(|| work.round())?);
+            *best = best.max(pace.rows_per_second(|| work.repetition())?);
         }
     }
     for (best, kind) in best.iter().zip([Kind::Inserts, Kind::Updates, Kind::Mixed]) {
@@ -90,7 +90,7 @@ impl Work {
         Ok(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL))
     }
 
-    fn round(&self) -> Result<u64> {
+    fn repetition(&self) -> Result<u64> {
         std::hint::black_box(self.statements()?);
         Ok(N_ROWS as u64)
     }

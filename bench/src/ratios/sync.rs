@@ -2,7 +2,7 @@
 //!
 //! The backlog is in the source's binlog. Each run gets a new copy of the target, with its pages in memory. The time is
 //! measured from the first commit in the target to the last one, so that starting does not count. The target's settings
-//! are the same for both. After the first round the target's rows are compared with the source's.
+//! are the same for both. After the first repetition the target's rows are compared with the source's.
 
 pub mod environment;
 pub mod replica;
@@ -25,7 +25,7 @@ use super::{
     measurements::{Goal, Series, Verdicts},
 };
 
-/// Measurements of one contender over all rounds.
+/// Measurements of one contender over all repetitions.
 #[derive(Debug, Default)]
 struct Measurements {
     rows_per_second: Series,
@@ -41,7 +41,7 @@ struct Measurements {
     statements: Series,
 }
 
-/// Runs all rounds of one load at one `innodb_flush_log_at_trx_commit`.
+/// Runs all repetitions of one load at one `innodb_flush_log_at_trx_commit`.
 ///
 /// # Errors
 /// A contender fails, or ends with other rows than the source.
@@ -71,17 +71,17 @@ pub async fn run(
     let sums = data::checksums(&source).await?;
     let mut measurements: Vec<Measurements> = contenders.iter().map(|_| Measurements::default()).collect();
     let mut ratios = Series::default();
-    for round in 0..options.n_rounds() {
+    for repetition in 0..options.n_repetitions() {
         let mut rates = Vec::new();
-        for at in order(round, contenders.len()) {
+        for at in order(repetition, contenders.len()) {
             let (Some(contender), Some(measurements)) = (contenders.get(at), measurements.get_mut(at)) else {
                 continue;
             };
             let machine = Machine::measure()?.brief();
             let (outcome, target) = run::run(&env, *contender).await.with_context(|| contender.to_string())?;
-            writeln!(out, "  round {} {contender:<28} {outcome} [{machine}]", round + 1)?;
+            writeln!(out, "  repetition {} {contender:<28} {outcome} [{machine}]", repetition + 1)?;
             out.flush()?;
-            if round == 0 {
+            if repetition == 0 {
                 same(&sums, &target).await.with_context(|| format!("rows after {contender}"))?;
             }
             measurements.add(&outcome);
@@ -105,9 +105,9 @@ pub async fn run(
     Ok(())
 }
 
-/// The order changes from round to round.
-fn order(round: usize, n: usize) -> Vec<usize> {
-    if round.is_multiple_of(2) { (0..n).collect() } else { (0..n).rev().collect() }
+/// The order changes from repetition to repetition.
+fn order(repetition: usize, n: usize) -> Vec<usize> {
+    if repetition.is_multiple_of(2) { (0..n).collect() } else { (0..n).rev().collect() }
 }
 
 async fn same(sums: &[(String, Option<u64>)], target: &Server) -> Result<()> {

@@ -49,7 +49,7 @@ pub async fn distance(options: &Options, out: &mut dyn Write, verdicts: &mut Ver
         source.execute(&[&create, &format!("INSERT INTO app.t{n} VALUES (1, {n})")]).await?;
     }
     let mut ratios = Series::default();
-    for _ in 0..options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }) {
+    for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
         let mut times = Vec::new();
         for is_far in [false, true] {
             let durable = ServerOptions::default().with_server_id(2).with_flush(1).with("--sync-binlog=1");

@@ -17,16 +17,16 @@ use super::{
 /// A program fails, validation reports a difference, or the target ends with other rows than the source.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let n_small = options.n_validation_rows.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
-    let (n_rounds, mut peaks) = (options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }), Vec::new());
+    let (n_repetitions, mut peaks) = (options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }), Vec::new());
     for n_rows in [n_small, 10 * n_small] {
         writeln!(out, "validation: {n_rows} rows")?;
         let pair = filled_pair(n_rows).await?;
         let mut task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
         peaks.push(copy_and_compare(&mut task, n_rows, out, verdicts).await?);
         task.dmctl("validation update t --budget 10%").await?;
-        // At this size a round outlasts the measurement, so the validator always has work.
+        // At this size a pass outlasts the measurement, so the validator always has work.
         if n_rows > n_small {
-            Box::pin(throughput::run(&pair, &task, (n_rounds, n_rows), out, verdicts)).await?;
+            Box::pin(throughput::run(&pair, &task, (n_repetitions, n_rows), out, verdicts)).await?;
         }
         ensure!(task.differences().await?.is_empty(), "validation has reported differences");
         let sum = "SELECT SUM(CRC32(CONCAT_WS(',', id, n, name))) FROM app.t";
@@ -74,7 +74,7 @@ async fn copy_and_compare(
     let began = Instant::now();
     let status = task.round().await?;
     let (comparison, peak_mb) = (began.elapsed(), process::peak_mb(pid));
-    ensure!(status.n_round_rows == n_rows, "the round has not compared every row: {status:?}");
+    ensure!(status.n_round_rows == n_rows, "the pass has not compared every row: {status:?}");
     writeln!(out, "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB")?;
     let ratio = Series::from_iter([comparison.div_duration_f64(copy)]);
     verdicts.add(format!("validation, {n_rows} rows: comparison time over copy time"), Goal::AtMost(0.5), "×", ratio);

@@ -43,11 +43,15 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     ];
     source.execute_as_root(&fill).await?;
     let mut ratios = Series::default();
-    for round in 1..=options.n_rounds.unwrap_or(1) {
+    for repetition in 1..=options.n_repetitions.unwrap_or(1) {
         let mut measure = async |name: &str, loader: &str| {
             let keys = format!(", mydumper: {{rows: {}}}{loader}", n_rows / N_CHUNKS);
             let seconds = Box::pin(copy(&source, &keys)).await?;
-            writeln!(out, "  round {round} {name:<14} {seconds:6.2} s, {:6.0} rows/s", f64::from(n_rows) / seconds)?;
+            writeln!(
+                out,
+                "  repetition {repetition} {name:<14} {seconds:6.2} s, {:6.0} rows/s",
+                f64::from(n_rows) / seconds
+            )?;
             anyhow::Ok(seconds)
         };
         let (by_default, mut best) = (measure("default", "").await?, f64::INFINITY);

@@ -16,7 +16,7 @@ const N_CONNECTIONS: u64 = 4;
 
 pub(super) async fn run(
     pair: &mut Pair,
-    (n_rounds, n_rows): (u64, u64),
+    (n_repetitions, n_rows): (u64, u64),
     out: &mut dyn Write,
     verdicts: &mut Verdicts,
 ) -> Result<()> {
@@ -30,9 +30,9 @@ pub(super) async fn run(
     create(&pair.source, N_CONNECTIONS, PRIMARY_KEY).await?;
     clients(&pair.source, &lists).await?;
     let mut ratios = Series::default();
-    for round in 1..=n_rounds {
+    for repetition in 1..=n_repetitions {
         let (mut ours, mut plain) = (0.0, 0.0);
-        for is_ours in [round % 2 == 0, round % 2 == 1] {
+        for is_ours in [repetition % 2 == 0, repetition % 2 == 1] {
             create(&pair.target, N_CONNECTIONS, PRIMARY_KEY).await?;
             if is_ours {
                 new_task(pair, "full").await?;
@@ -46,7 +46,7 @@ pub(super) async fn run(
             }
             compare(pair, 0..N_CONNECTIONS).await?;
         }
-        writeln!(out, "  round {round}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s")?;
+        writeln!(out, "  repetition {repetition}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s")?;
         ratios.push(ours / plain);
     }
     verdicts.add("copy: speed over plain clients", Goal::AtLeast(0.9), "×", ratios);

@@ -19,9 +19,9 @@ const TUNING: &str = "compact: true, multiple-rows: true";
 /// The size of the benchmark.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
-    /// rounds of each contender
+    /// repetitions of each contender
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
-    rounds: u64,
+    repetitions: u64,
     #[command(flatten)]
     size: Size,
 }
@@ -41,9 +41,9 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     }
     let mut contenders = [("ours", &ours, ""), ("original", &original, ""), ("original, tuned", &original, TUNING)];
     let mut results = BTreeMap::<_, Series>::new();
-    for round in 1..=options.rounds {
+    for repetition in 1..=options.repetitions {
         for (name, programs, tuning) in contenders {
-            writeln!(out, "round {round}, {name} ({})", Machine::measure()?.brief())?;
+            writeln!(out, "repetition {repetition}, {name} ({})", Machine::measure()?.brief())?;
             let mut record = |what: &'static str, value: f64| {
                 results.entry((what, name)).or_default().push(value);
                 writeln!(out, "  {what}: {value:.1}")

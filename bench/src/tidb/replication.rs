@@ -14,13 +14,13 @@ const UNIQUE_TEXT: &str = ", PRIMARY KEY (id), UNIQUE (name)";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Size {
-    pub(super) n_rounds: u64,
+    pub(super) n_repetitions: u64,
     pub(super) n_transactions: u64,
     pub(super) n_connections: u64,
 }
 
 pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
-    let Size { n_rounds, n_transactions, n_connections } = size;
+    let Size { n_repetitions, n_transactions, n_connections } = size;
     writeln!(out, "replication: {n_transactions} transactions of one INSERT, {n_connections} connections; rows/s")?;
     let inserts = |first_letter| -> Vec<Vec<String>> {
         let ids = |first| (first..n_transactions).step_by(n_connections as usize);
@@ -28,7 +28,7 @@ pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdic
     };
     let (latin, chinese) = (inserts('a'), inserts('一'));
     let [mut over_plain, mut over_keyed, mut over_latin] = <[Series; 3]>::default();
-    for round in 1..=n_rounds {
+    for repetition in 1..=n_repetitions {
         create(&pair.target, 1, PRIMARY_KEY).await?;
         let plain = n_transactions as f64 / clients(&pair.target, &latin).await?;
         let keyed = catch_up(pair, PRIMARY_KEY, &latin).await?;
@@ -37,7 +37,7 @@ pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdic
         let unique_chinese = catch_up(pair, UNIQUE_TEXT, &chinese).await?;
         writeln!(
             out,
-            "  round {round}: plain clients {plain:.0}, worker {keyed:.0}; no key {keyless:.0}; \
+            "  repetition {repetition}: plain clients {plain:.0}, worker {keyed:.0}; no key {keyless:.0}; \
              unique text: Latin {unique_latin:.0}, Chinese {unique_chinese:.0}"
         )?;
         over_plain.push(keyed / plain);

@@ -155,15 +155,15 @@ fn terminate(fleet: &mut Fleet, name: &str, report: &mut Report<'_>) -> Result<(
 /// Runs commands until the sender of `is_running` is dropped. A command that was acknowledged but lost is noticed too,
 /// because a task cannot be paused unless it was started, and not be started again unless it was stopped.
 async fn operate(dmctl: Dmctl, spares: Vec<Task>, is_running: watch::Receiver<()>) -> Commands {
-    let (mut commands, mut round) = (Commands::default(), 0);
+    let (mut commands, mut repetition) = (Commands::default(), 0);
     while is_running.has_changed().is_ok() {
-        let task = &spares[round % spares.len()];
+        let task = &spares[repetition % spares.len()];
         commands.run(&dmctl, &["start-task", &task.file()]).await;
         for verb in ["pause-task", "resume-task", "query-status", "stop-task"] {
             sleep(COMMAND_PAUSE).await;
             commands.run(&dmctl, &[verb, &task.name]).await;
         }
-        round += 1;
+        repetition += 1;
     }
     commands
 }

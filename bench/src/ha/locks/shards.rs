@@ -26,10 +26,10 @@ pub(super) struct Shards {
     report: Arc<ShardReport>,
 }
 
-/// Ten columns. The last one is named after the round.
-fn table_def(round: usize) -> Result<Table> {
+/// Ten columns. The last one is named after the repetition.
+fn table_def(repetition: usize) -> Result<Table> {
     let columns: String = (0..8).map(|n| format!("value_{n} BIGINT, ")).collect();
-    Ok(parse_create(&format!("CREATE TABLE t (id INT PRIMARY KEY, {columns}c{round} INT)"), SqlMode::default())?.2)
+    Ok(parse_create(&format!("CREATE TABLE t (id INT PRIMARY KEY, {columns}c{repetition} INT)"), SqlMode::default())?.2)
 }
 
 impl Shards {
@@ -46,12 +46,16 @@ impl Shards {
         Ok(Self { client, id, epoch: assigned.epoch, report: Arc::new(report) })
     }
 
-    pub(super) fn rename(&mut self, round: usize, tables: Range<usize>) -> Result<()> {
-        let (report, after) = (Arc::make_mut(&mut self.report), table_def(round + 1)?);
+    pub(super) fn rename(&mut self, repetition: usize, tables: Range<usize>) -> Result<()> {
+        let (report, after) = (Arc::make_mut(&mut self.report), table_def(repetition + 1)?);
         for member in &mut report.members[tables] {
             member.state = MemberState::Waiting(Announcement {
-                number: round as u64 + 1,
-                statements: vec![format!("ALTER TABLE {} RENAME COLUMN c{round} TO c{}", member.target, round + 1)],
+                number: repetition as u64 + 1,
+                statements: vec![format!(
+                    "ALTER TABLE {} RENAME COLUMN c{repetition} TO c{}",
+                    member.target,
+                    repetition + 1
+                )],
                 sql_mode: 0,
                 after: after.hash(),
                 since: UnixMillis(0),

@@ -60,11 +60,11 @@ pub(super) struct Contest<'a> {
 }
 
 impl Contest<'_> {
-    pub(super) fn n_rounds(&self) -> usize {
-        self.options.n_rounds.unwrap_or(if self.options.quick { 1 } else { 3 })
+    pub(super) fn n_repetitions(&self) -> usize {
+        self.options.n_repetitions.unwrap_or(if self.options.quick { 1 } else { 3 })
     }
 
-    /// Runs all rounds; each begins with the next contender. The first entry is ours, and only its failure is an error.
+    /// Runs all repetitions; each begins with the next contender. The first entry is ours, and only its failure is an error.
     pub(super) async fn hold<C>(
         &mut self,
         title: &str,
@@ -75,12 +75,16 @@ impl Contest<'_> {
         writeln!(self.out, "{title}: {n_rows} rows, buffer pool of {} MB", self.servers.size.buffer_pool_mb)?;
         entries.retain(|Entry(_, name, _)| !self.options.ours_only || name == OURS || name == BASELINE);
         let mut costs: Vec<Vec<Cost>> = entries.iter().map(|_| Vec::new()).collect();
-        for round in 0..self.n_rounds() {
-            for at in (0..entries.len()).map(|turn| (turn + round) % entries.len()) {
+        for repetition in 0..self.n_repetitions() {
+            for at in (0..entries.len()).map(|turn| (turn + repetition) % entries.len()) {
                 let Entry(contender, name, _) = &entries[at];
                 let cost = match Box::pin(run(contender)).await {
                     Err(error) if name != OURS => {
-                        writeln!(self.out, "  round {} {name} FAILED and gets no result: {error:#}", round + 1)?;
+                        writeln!(
+                            self.out,
+                            "  repetition {} {name} FAILED and gets no result: {error:#}",
+                            repetition + 1
+                        )?;
                         continue;
                     }
                     cost => cost.context(OURS)?,
@@ -88,21 +92,21 @@ impl Contest<'_> {
                 let Cost { seconds, program_cpu, target_cpu } = cost;
                 writeln!(
                     self.out,
-                    "  round {} {name:<28} {seconds:6.2} s, {:6.0} rows/s; CPU s: program {program_cpu:.2}, target {target_cpu:.2}",
-                    round + 1,
+                    "  repetition {} {name:<28} {seconds:6.2} s, {:6.0} rows/s; CPU s: program {program_cpu:.2}, target {target_cpu:.2}",
+                    repetition + 1,
                     n_rows / seconds
                 )?;
                 costs[at].push(cost);
             }
         }
-        let finishers = entries.into_iter().zip(costs).filter(|(_, costs)| costs.len() == self.n_rounds());
+        let finishers = entries.into_iter().zip(costs).filter(|(_, costs)| costs.len() == self.n_repetitions());
         let (entries, costs): (Vec<_>, Vec<_>) = finishers.unzip();
         for (Entry(_, name, goal), theirs) in entries.iter().zip(&costs).skip(1) {
-            let rounds = || costs[0].iter().zip(theirs);
-            let speed = rounds().map(|(ours, theirs)| theirs.seconds / ours.seconds).collect();
+            let repetitions = || costs[0].iter().zip(theirs);
+            let speed = repetitions().map(|(ours, theirs)| theirs.seconds / ours.seconds).collect();
             self.verdicts.add(format!("{title}: speed over {name}"), *goal, "×", speed);
             if name == BASELINE {
-                let cpu = rounds().map(|(ours, theirs)| ours.program_cpu / theirs.program_cpu).collect();
+                let cpu = repetitions().map(|(ours, theirs)| ours.program_cpu / theirs.program_cpu).collect();
                 self.verdicts.add(format!("{title}: CPU over {name}"), Goal::None, "×", cpu);
             }
         }

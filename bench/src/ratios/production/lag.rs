@@ -41,9 +41,9 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     )?;
     caught_up(contest.servers, &target, &stopwatch, None).await?;
     let mut p99 = Series::default();
-    for round in 1..=contest.n_rounds() {
-        let (_, [[median, tail, max]]) = measure(contest.servers, [&target], rate, round).await?;
-        writeln!(contest.out, "  round {round} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
+    for repetition in 1..=contest.n_repetitions() {
+        let (_, [[median, tail, max]]) = measure(contest.servers, [&target], rate, repetition).await?;
+        writeln!(contest.out, "  repetition {repetition} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
         p99.push(1e3 * tail.as_secs_f64());
     }
     contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
@@ -55,9 +55,10 @@ pub(super) async fn measure<const N: usize>(
     servers: &Servers,
     targets: [&Server; N],
     rate: f64,
-    round: usize,
+    repetition: usize,
 ) -> Result<(f64, [[Duration; 3]; N])> {
-    let (source, flags, first) = (&servers.source, format!("--time={SECONDS} --rate={rate:.0}"), round * N_HEARTBEATS);
+    let (source, flags, first) =
+        (&servers.source, format!("--time={SECONDS} --rate={rate:.0}"), repetition * N_HEARTBEATS);
     let watching = try_join_all(targets.map(|target| watch(target, first)));
     let (n_transactions, sent, seen) =
         tokio::try_join!(servers.size.write(source, &flags), send(source, first), watching)?;

@@ -1,4 +1,4 @@
-//! Validation's first round in mode `full`, with default settings: how long it takes beside the copy, and what it costs an
+//! Validation's first pass in mode `full`, with default settings: how long it takes beside the copy, and what it costs an
 //! application on the source.
 
 use std::{
@@ -50,7 +50,7 @@ pub async fn small_tables(options: &Options, out: &mut dyn Write, verdicts: &mut
     measure(&format!("{N_SMALL_TABLES} small tables"), &source, target, options, out, verdicts).await
 }
 
-/// Compares the application's p99 in the seconds after a round begins with that while validation is idle.
+/// Compares the application's p99 in the seconds after a pass begins with that while validation is idle.
 ///
 /// # Errors
 /// A server, DM or the application fails.
@@ -63,7 +63,7 @@ pub async fn under_load(options: &Options, out: &mut dyn Write, verdicts: &mut V
         let set = async |values: &str| target.execute(&[&format!("UPDATE dm_meta.dm_validation SET {values}")]).await;
         for n_clients in N_CLIENTS {
             let mut ratios = Series::default();
-            for _ in 0..options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }) {
+            for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
                 set("is_stopped = 1").await?;
                 let before = until(&mut subtask, &target, |it| it.is_stopped).await?;
                 let alone = p99(&servers, n_clients).await?;
@@ -77,7 +77,7 @@ pub async fn under_load(options: &Options, out: &mut dyn Write, verdicts: &mut V
                 ratios.push(beside.div_duration_f64(alone));
             }
             verdicts.add(
-                format!("{name}, {n_clients} clients: p99 in the first round over alone"),
+                format!("{name}, {n_clients} clients: p99 in the first pass over alone"),
                 Goal::None,
                 "×",
                 ratios,
@@ -99,10 +99,10 @@ async fn measure(
     for distance in [Distance::Near, Distance::Far] {
         for (program, name) in programs()? {
             let (title, mut ratios) = (format!("{}, {name}", distance.title(case)), Series::default());
-            for _ in 0..options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }) {
+            for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
                 let copy = Box::pin(copy_time(&program, source, &new_target().await?, distance)).await?;
-                let [round, proof] = Box::pin(proof_times(&program, source, &new_target().await?, distance)).await?;
-                writeln!(out, "{title}: copy alone {copy:.1?}; comparing at {round:.1?}, valid at {proof:.1?}")?;
+                let [pass, proof] = Box::pin(proof_times(&program, source, &new_target().await?, distance)).await?;
+                writeln!(out, "{title}: copy alone {copy:.1?}; comparing at {pass:.1?}, valid at {proof:.1?}")?;
                 ratios.push(proof.div_duration_f64(copy));
             }
             let goal = if name == OURS { Goal::AtMost(1.4) } else { Goal::None };
@@ -125,16 +125,16 @@ async fn copy_time(program: &Path, source: &Server, target: &Server, distance: D
     Ok(began.elapsed())
 }
 
-/// From the start of a task that also replicates to the start of its first round, and to the stored verdict.
+/// From the start of a task that also replicates to the start of its first pass, and to the stored verdict.
 async fn proof_times(program: &Path, source: &Server, target: &Server, distance: Distance) -> Result<[Duration; 2]> {
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
     let (began, mut subtask) = (Instant::now(), start(program, source, port)?);
     until(&mut subtask, target, |it| it.round > 0).await?;
-    let round = began.elapsed();
+    let pass = began.elapsed();
     let status = until(&mut subtask, target, |it| it.finished_round > 0).await?;
     ensure!(status.verdict(None) == Verdict::Valid && status.n_round_rows > 0, "{status:?}");
-    Ok([round, began.elapsed()])
+    Ok([pass, began.elapsed()])
 }
 
 fn programs() -> Result<Vec<(PathBuf, &'static str)>> {

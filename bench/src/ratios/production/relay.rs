@@ -34,12 +34,12 @@ const START_UP: Duration = Duration::from_millis(300);
 /// A server or the task fails, or the target ends with other rows than the source.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let servers = Box::pin(Servers::start(options.quick, out)).await?;
-    let n_rounds = options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 });
+    let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
     let (mut ratios, mut pair) = (Series::default(), Vec::<Contender>::new());
-    for round in 1..=n_rounds {
+    for repetition in 1..=n_repetitions {
         pair.clear();
         let (mut cpu, mut start_up) = ([0.0_f64; 2], f64::MAX);
-        for has_relay in [round % 2 == 0, round % 2 == 1] {
+        for has_relay in [repetition % 2 == 0, repetition % 2 == 1] {
             let contender = Box::pin(Contender::start(&servers, has_relay)).await?;
             cpu[usize::from(has_relay)] = Box::pin(contender.apply_backlog(&servers)).await?;
             // The same amount is subtracted on both sides, so the relay log's own start-up counts against it.
@@ -47,31 +47,34 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             pair.push(contender);
         }
         let [without, with] = cpu.map(|seconds| micros_per_row(seconds - start_up, servers.size.n_transactions as f64));
-        writeln!(out, "  round {round} backlog: CPU per row {without:.2} → {with:.2} µs; start-up {start_up:.3} s")?;
+        writeln!(
+            out,
+            "  repetition {repetition} backlog: CPU per row {without:.2} → {with:.2} µs; start-up {start_up:.3} s"
+        )?;
         ratios.push(with / without);
     }
     verdicts.add("Relay log: CPU per row of a backlog", Goal::AtMost(1.1), "×", ratios);
     pair.sort_by_key(|it| it.has_relay);
     let [direct, relayed] = pair.as_slice() else { return Ok(()) };
-    Box::pin(run_live(&servers, [direct, relayed], n_rounds, out, verdicts)).await
+    Box::pin(run_live(&servers, [direct, relayed], n_repetitions, out, verdicts)).await
 }
 
 async fn run_live(
     servers: &Servers,
     pair: [&Contender; 2],
-    n_rounds: usize,
+    n_repetitions: usize,
     out: &mut dyn Write,
     verdicts: &mut Verdicts,
 ) -> Result<()> {
     let [mut ratios, mut median, mut tail]: [Series; 3] = Default::default();
-    for round in 1..=n_rounds {
-        let load = Box::pin(lag::measure(servers, pair.map(|it| &it.target), RATE, round));
+    for repetition in 1..=n_repetitions {
+        let load = Box::pin(lag::measure(servers, pair.map(|it| &it.target), RATE, repetition));
         let ((n_transactions, lags), cpu) = cpu_seconds_during(pair.map(|it| it.pid), load).await?;
         let [without, with] = cpu.map(|seconds| micros_per_row(seconds, n_transactions));
         let [direct, relayed] = lags.map(|lags| lags.map(|lag| 1e3 * lag.as_secs_f64()));
         writeln!(
             out,
-            "  round {round} live: CPU per row {without:.1} → {with:.1} µs; lag: median {:.1} → {:.1} ms, p99 {:.1} → {:.1} ms",
+            "  repetition {repetition} live: CPU per row {without:.1} → {with:.1} µs; lag: median {:.1} → {:.1} ms, p99 {:.1} → {:.1} ms",
             direct[0], relayed[0], direct[1], relayed[1]
         )?;
         ratios.push(with / without);

@@ -37,7 +37,7 @@ struct Outcome {
 }
 
 pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
-    let (servers, ours, n_runs) = (contest.servers, env::current_exe()?, contest.n_rounds());
+    let (servers, ours, n_runs) = (contest.servers, env::current_exe()?, contest.n_repetitions());
     let earlier = contest::baseline().unwrap_or_else(|| ours.clone());
     writeln!(contest.out, "Copy and catch-up under {RATE} transactions/s")?;
     let mut measure = async |name: &str, program: &Path, age: Option<f64>, sections: &str| {

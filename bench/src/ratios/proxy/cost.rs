@@ -112,9 +112,9 @@ async fn throughput(
         let arguments = format!("{arguments} --time={seconds} run");
         // The rates, the CPU time of a query, and our rate over each rate
         let mut results = vec![<[Series; 3]>::default(); contenders.len()];
-        for round in 0..options.n_rounds() {
+        for repetition in 0..options.n_repetitions() {
             let mut n_queries = vec![0.0_f64; contenders.len()];
-            for idx in (0..contenders.len()).map(|turn| (turn + round) % contenders.len()) {
+            for idx in (0..contenders.len()).map(|turn| (turn + repetition) % contenders.len()) {
                 let ((_, process, port, _), [rates, cpu_us, _]) = (contenders[idx], &mut results[idx]);
                 let (report, [cpu]) = cpu_seconds_during([process.pid()], Box::pin(sysbench(port, &arguments))).await?;
                 n_queries[idx] = n_events(&report)?;

@@ -35,10 +35,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     for &pair in &options.proxy_servers {
         let deployment = Box::pin(Deployment::start(pair)).await?;
         let servers = &deployment.servers;
-        let n_rounds = options.n_rounds.unwrap_or(if options.quick { 2 } else { 20 });
+        let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 2 } else { 20 });
         let (n_cutovers, flags, current): (_, &[&str], _) = match pair {
-            Pair::Mysql | Pair::Mariadb => (n_rounds, &["--reverse"], &servers[..]),
-            Pair::MariadbMysql => (n_rounds, &["--reverse", "--accept-items=settings"], &servers[..]),
+            Pair::Mysql | Pair::Mariadb => (n_repetitions, &["--reverse"], &servers[..]),
+            Pair::MariadbMysql => (n_repetitions, &["--reverse", "--accept-items=settings"], &servers[..]),
             Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=settings"], &servers[1..]),
         };
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());

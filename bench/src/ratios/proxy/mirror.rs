@@ -23,7 +23,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let target = &deployment.servers[1];
     let [mut off_rates, mut hanging_rates, mut spread, mut ratios] = <[Series; 4]>::default();
-    for _ in 0..options.n_rounds() {
+    for _ in 0..options.n_repetitions() {
         let before = rate().await?;
         start_mirror(&deployment.cluster, "app").await?;
         target.freeze()?;

@@ -39,8 +39,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         pair.sections = format!("{sections}throttle: {{max-threads-running: {threshold}}}");
         std::fs::write(task.cluster().folder().join("task.yaml"), pair.task_yaml())?;
         let (mut with, mut without) = (Series::default(), Series::default());
-        for _ in 0..options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }) {
-            let [alone, backing_off, unlimited] = Box::pin(round(&pair, &task, n_clients, out)).await?;
+        for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
+            let [alone, backing_off, unlimited] = Box::pin(repetition(&pair, &task, n_clients, out)).await?;
             writeln!(
                 out,
                 "  transactions/s: {alone:.0} alone, {backing_off:.0} with back-off, {unlimited:.0} without"
@@ -54,7 +54,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     Ok(())
 }
 
-async fn round(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut dyn Write) -> Result<[f64; 3]> {
+async fn repetition(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut dyn Write) -> Result<[f64; 3]> {
     let (n_done, mut clients) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
     for _ in 0..n_clients {
         clients.spawn(client(pair.source.session().await?, Arc::clone(&n_done)));

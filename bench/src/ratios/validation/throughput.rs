@@ -26,14 +26,14 @@ const COUNTER: &str = "SELECT n FROM app.t WHERE id = 1";
 pub(super) async fn run(
     pair: &Pair,
     task: &ValidatedTask,
-    (n_rounds, n_rows): (usize, u64),
+    (n_repetitions, n_rows): (usize, u64),
     out: &mut dyn Write,
     verdicts: &mut Verdicts,
 ) -> Result<()> {
     let mut ratios = Series::default();
-    for round in 1..=n_rounds {
+    for repetition in 1..=n_repetitions {
         let (mut with, mut without, mut busy_ms) = (0.0, 0.0, 0);
-        for validates in [round.is_multiple_of(2), !round.is_multiple_of(2)] {
+        for validates in [repetition.is_multiple_of(2), !repetition.is_multiple_of(2)] {
             if task.status().await?.is_stopped == validates {
                 let command = if validates { "validation start t --mode full --again" } else { "validation stop t" };
                 task.dmctl(command).await?;
@@ -47,7 +47,10 @@ pub(super) async fn run(
             }
         }
         ensure!(busy_ms > 0, "the validator did not work during the measurement");
-        writeln!(out, "  replication {round}: {with:.0} rows/s with {busy_ms} ms of validation, {without:.0} without")?;
+        writeln!(
+            out,
+            "  replication {repetition}: {with:.0} rows/s with {busy_ms} ms of validation, {without:.0} without"
+        )?;
         ratios.push(with / without);
     }
     verdicts.add("validation: replication's throughput with the default budget", Goal::AtLeast(0.95), "×", ratios);
