@@ -196,7 +196,9 @@ fn a_refused_rollback_does_not_call_the_source_writable() {
         sources: vec![pb::CutoverSource { block: "accounts".into(), ..Default::default() }],
         ..cutover(CutoverStage::Undone, &[])
     };
-    let html = tab(&frame(""), refused, None);
+    // The cutover has stopped the task, so it has no subtasks.
+    let tab = Tab::Cutover(Past { cutover: Some(Box::new(refused)), ..Past::default() }, Details::default());
+    let html = task::render(&frame(""), &response(Vec::new()), &Setup::default(), &tab).unwrap();
     assert!(html.contains("The rollback was refused") && html.contains("only the target is writable"), "{html}");
     assert!(!html.contains("the source is writable"), "{html}");
 }
