@@ -15,8 +15,9 @@ use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Result, ensure};
 use dm_ddl::CollationPolicy;
-use dm_model::UnixMillis;
+use dm_model::{BinlogPosition, UnixMillis};
 use dm_mysql::{capabilities, facts};
+use dm_subtask::status::UnitView;
 use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
 use dm_translate::Translator;
 use mysql_async::prelude::Queryable;
@@ -161,19 +162,22 @@ async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) ->
 /// Replicates to the end of the log, and returns the events for the timeline.
 async fn replicate(pair: &Pair, run: &Run) -> Result<Vec<String>> {
     loop {
-        let reached = run.view().unit_view;
+        let reached = progress(run);
         match pair.settle(run).await {
             Ok(()) => return Ok(run.cell.recent_ddls().list(UnixMillis(0)).into_iter().map(|it| it.text).collect()),
             // Hundreds of DDLs may take longer than one wait.
-            Err(_) if position(&run.view().unit_view) > position(&reached) => {}
+            Err(_) if progress(run) > reached => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-fn position(view: &dm_subtask::status::UnitView) -> Option<dm_model::BinlogPosition> {
-    let dm_subtask::status::UnitView::Sync(view) = view else { return None };
-    Some(view.synced.position.clone())
+/// The number of replicated rows, and the binlog position. The position alone stands still while a table waits for its
+/// automatic copy, although the other tables advance.
+fn progress(run: &Run) -> (u64, Option<BinlogPosition>) {
+    let view = run.view();
+    let position = if let UnitView::Sync(sync) = &view.unit_view { Some(sync.synced.position.clone()) } else { None };
+    (view.counts.n_rows_synced, position)
 }
 
 pub(crate) async fn translator(pair: &Pair) -> Result<Translator> {
