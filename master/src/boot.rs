@@ -183,7 +183,7 @@ pub struct RunningMaster {
     server: tokio::task::JoinHandle<()>,
     server_shutdown: Shutdown,
     status_port: Option<DropGuard>,
-    _lane_threads: [Threads; 3],
+    _lane_threads: [Threads; 4],
     _raft_threads: Threads,
 }
 

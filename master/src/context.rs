@@ -37,7 +37,7 @@ use self::{
     cutovers::Cutovers,
     destinations::Destinations,
     in_flight::InFlight,
-    lanes::Lanes,
+    lanes::{Lane, Lanes},
     task_lock::Latches,
 };
 use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
@@ -111,7 +111,7 @@ impl Context {
                 commands: InFlight::default(),
                 metrics,
                 tasks: Tasks::new(),
-                admission: Admission::new(Arc::clone(&lanes.ordinary_idle)),
+                admission: Admission::new(lanes.runtime(Lane::Commands).clone()),
                 lanes,
                 access: Access::new(access, tls.clone()),
                 knows_version,

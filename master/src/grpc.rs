@@ -208,8 +208,11 @@ macro_rules! on_leader {
                         audit.finish(&context, audit::outcome(method, response.get_ref())).await;
                         response
                     };
-                    let response = $self.context.tasks.complete(method, slot.hold(work)).await;
-                    return response.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
+                    let response = {
+                        let _entered = $self.context.lanes.of_command($rpc.name).enter();
+                        $self.context.tasks.complete(method, slot.hold(work))
+                    };
+                    return response.await.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
                 }
                 RequestRoute::There(leader) => {
                     let channel = $self.context.channel(&leader.api_addr)?;

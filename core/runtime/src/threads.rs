@@ -5,12 +5,9 @@
 
 pub mod priority;
 
-use std::{io, panic::AssertUnwindSafe, sync::Arc, thread, time::Duration};
+use std::{io, panic::AssertUnwindSafe, thread, time::Duration};
 
-use tokio::{
-    runtime::{Builder, Handle, Runtime},
-    sync::Notify,
-};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::context::TokioContext;
 
 /// How long a drop waits for a task that is computing.
@@ -40,14 +37,6 @@ impl Threads {
     /// As [`Self::start`].
     pub fn start_preferred(name: &str, n_threads: usize) -> io::Result<Self> {
         build_with(Builder::new_multi_thread().on_thread_start(priority::raise), name, n_threads).map(Self::of)
-    }
-
-    /// As [`Self::start`]. Whenever a thread finds no task to run, it notifies one waiter of `idle`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
-    pub fn start_reporting_idle(name: &str, n_threads: usize, idle: Arc<Notify>) -> io::Result<Self> {
-        build_with(Builder::new_multi_thread().on_thread_park(move || idle.notify_one()), name, n_threads).map(Self::of)
     }
 
     fn of(runtime: Runtime) -> Self {
@@ -94,18 +83,6 @@ fn build_with(builder: &mut Builder, name: &str, n_threads: usize) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn a_task_that_waits_for_an_idle_thread_is_woken_by_its_own() {
-        let idle = Arc::new(Notify::new());
-        let threads = Threads::start_reporting_idle("idles", 2, Arc::clone(&idle)).unwrap();
-        let waits = threads.handle().spawn(async move {
-            for _ in 0..100 {
-                idle.notified().await;
-            }
-        });
-        waits.await.unwrap();
-    }
 
     #[tokio::test]
     async fn a_hosted_future_spawns_on_the_threads_until_they_are_dropped() {

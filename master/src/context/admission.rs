@@ -4,17 +4,21 @@
 //! refused before it has any effect. This also bounds the proposals and linearizable reads that clients can put ahead
 //! of the leader's own.
 //!
-//! A few ordinary commands always run. Further ones begin only when a thread of their lane is idle. Otherwise commands
-//! that compute would share the threads with 31 others, and none would be answered until nearly all were done.
+//! A few ordinary commands always run. Further ones begin one by one, and only while their lane is mostly idle.
+//! Otherwise commands that compute would share the threads with 31 others, and none would be answered until nearly all
+//! were done.
 //!
 //! A request takes its slot on the master that answers it, never on the one that forwards it, so two masters cannot wait
 //! for each other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control
 //! window of a connection that admitted requests share.
 
+mod utilization;
+
 use std::{cell::Cell, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::sleep,
 };
 
@@ -23,7 +27,7 @@ use crate::error::Error;
 
 /// The slots of each queue. They exceed the number of threads, because a command mostly waits for databases.
 const N_SLOTS: usize = 32;
-/// So many of them do not depend on an idle thread.
+/// So many of them do not depend on the lane's utilization.
 const N_GUARANTEED_SLOTS: usize = 4;
 /// A script may start some hundred tasks at once.
 const MAX_WAITING_COMMANDS: usize = 224;
@@ -40,8 +44,7 @@ tokio::task_local! {
 pub(crate) struct Admission {
     ordinary: Queues,
     urgent: Queues,
-    /// Notified whenever a thread of the ordinary lane has nothing to do.
-    ordinary_idle: Arc<Notify>,
+    command_lane: Handle,
 }
 
 /// The permission to work on one request. Dropping it admits the next request.
@@ -58,6 +61,8 @@ struct Queues {
 struct Queue {
     guaranteed: Arc<Semaphore>,
     spare: Arc<Semaphore>,
+    /// Its one permit belongs to the request that measures the lane's utilization, and is admitted next.
+    turn: Semaphore,
     waiting: Semaphore,
 }
 
@@ -65,13 +70,13 @@ struct Queue {
 #[derive(Clone, Copy)]
 enum Spare<'a> {
     AtOnce,
-    WhenIdle(&'a Notify),
+    WhenIdle(&'a Handle),
 }
 
 impl Admission {
-    pub(super) fn new(ordinary_idle: Arc<Notify>) -> Self {
+    pub(super) fn new(command_lane: Handle) -> Self {
         let queues = || Queues { commands: Queue::new(MAX_WAITING_COMMANDS), reads: Queue::new(MAX_WAITING_READS) };
-        Self { ordinary: queues(), urgent: queues(), ordinary_idle }
+        Self { ordinary: queues(), urgent: queues(), command_lane }
     }
 
     /// Waits for a slot for the gRPC `method`, which may change something or wait for other servers.
@@ -79,7 +84,7 @@ impl Admission {
     /// # Errors
     /// [`Error::Overloaded`]: the queue is full, or no slot became free in time.
     pub(crate) async fn command(&self, method: &str) -> Result<Slot, Error> {
-        let spare = if is_urgent(method) { Spare::AtOnce } else { Spare::WhenIdle(&self.ordinary_idle) };
+        let spare = if is_urgent(method) { Spare::AtOnce } else { Spare::WhenIdle(&self.command_lane) };
         self.queues(method).commands.enter(spare).await
     }
 
@@ -116,6 +121,7 @@ impl Queue {
         Self {
             guaranteed: Arc::new(Semaphore::new(N_GUARANTEED_SLOTS)),
             spare: Arc::new(Semaphore::new(N_SLOTS - N_GUARANTEED_SLOTS)),
+            turn: Semaphore::new(1),
             waiting: Semaphore::new(max_waiting),
         }
     }
@@ -128,8 +134,9 @@ impl Queue {
         let _waiting = self.waiting.try_acquire().map_err(|_| Error::Overloaded)?;
         let spare_permit = async {
             let permit = Arc::clone(&self.spare).acquire_owned().await;
-            if let Spare::WhenIdle(idle) = spare {
-                idle.notified().await;
+            if let Spare::WhenIdle(lane) = spare {
+                let _turn = self.turn.acquire().await;
+                while !utilization::is_low(lane).await {}
             }
             permit
         };
@@ -145,7 +152,10 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use dm_model::error::Coded;
+    use dm_runtime::threads::Threads;
     use futures::FutureExt;
     use tokio::task::coop::unconstrained;
 
@@ -154,32 +164,42 @@ mod tests {
     async fn take_all_slots(admission: &Admission) -> Vec<Slot> {
         let mut slots = Vec::new();
         for _ in 0..N_SLOTS {
-            admission.ordinary_idle.notify_one();
-            slots.push(admission.command("CheckTask").await.unwrap());
+            slots.push(admission.write().await.unwrap());
         }
         slots
     }
 
     #[tokio::test]
-    async fn only_a_few_commands_begin_while_no_thread_is_idle() {
-        let admission = Admission::new(Arc::default());
+    async fn only_a_few_commands_begin_while_the_lane_is_busy() {
+        let lane = Threads::start("lane", 1).unwrap();
+        let ((started_tx, started_rx), (stop_tx, stop_rx)) = (mpsc::channel(), mpsc::channel::<()>());
+        lane.handle().spawn(async move {
+            started_tx.send(()).unwrap();
+            stop_rx.recv().unwrap_err();
+        });
+        started_rx.recv().unwrap();
+
+        let admission = Admission::new(lane.handle().clone());
         let ask = || Box::pin(admission.command("CheckTask"));
         let mut slots: Vec<_> = (0..N_GUARANTEED_SLOTS).map(|_| ask().now_or_never().unwrap().unwrap()).collect();
         let mut waiting = [ask(), ask(), ask()];
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+        assert!(!utilization::is_low(lane.handle()).await);
+        assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         assert!(admission.write().await.is_ok());
-
-        admission.ordinary_idle.notify_one();
-        let _on_spare_slot = waiting[0].as_mut().await.unwrap();
-        assert!(waiting[1].as_mut().now_or_never().is_none());
         slots.pop();
-        let _on_guaranteed_slot = waiting[1].as_mut().await.unwrap();
+        let _on_guaranteed_slot = waiting[0].as_mut().await.unwrap();
+
+        drop(stop_tx);
+        let _on_spare_slot = waiting[1].as_mut().await.unwrap();
+        // Each further command waits for a measurement that includes the previous one.
         assert!(waiting[2].as_mut().now_or_never().is_none());
+        assert!(waiting[2].as_mut().await.is_ok());
     }
 
     #[tokio::test]
     async fn excess_commands_wait_in_order_or_are_refused_and_hinder_no_other_queue() {
-        let admission = Admission::new(Arc::default());
+        let admission = Admission::new(Handle::current());
         let mut slots = take_all_slots(&admission).await;
         // Otherwise Tokio's budget for one poll would keep most of them out of the semaphore's queue.
         let ask = || Box::pin(unconstrained(admission.command("StartTask")));
@@ -196,7 +216,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_only_waits_has_no_slot() {
-        let admission = Admission::new(Arc::default());
+        let admission = Admission::new(Handle::current());
         let mut slots = take_all_slots(&admission).await;
         let n_free = || admission.ordinary.commands.guaranteed.available_permits();
         let work = async {

@@ -4,7 +4,7 @@
 //! workers' sessions, the leader's duties and the probes, and hands every other request to a lane before it is
 //! authenticated or decoded. Raft has yet another runtime.
 
-use std::{io, num::NonZero, sync::Arc, thread};
+use std::{io, num::NonZero, thread};
 
 use axum::{
     Router,
@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dm_runtime::threads::Threads;
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The methods of `pb.Master` with which an operator inspects and relieves an overloaded cluster, and those on which
@@ -34,8 +34,11 @@ const URGENT_METHODS: [&str; 9] = [
 /// A class of requests that cannot delay the other classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// The console, the HTTP API, and most commands of dmctl.
+    /// The console, the HTTP API, reads, and most commands of dmctl until they are admitted.
     Ordinary,
+    /// Ordinary commands that the leader has admitted. A command makes hundreds of round trips to databases, and in
+    /// the ordinary lane each of them would wait behind all the pages that are being rendered.
+    Commands,
     /// The commands that repair a cluster, running cutovers with their proxies, the shard-DDL lock, and the audit
     /// records of followers.
     Urgent,
@@ -47,35 +50,40 @@ pub enum Lane {
 #[derive(Debug, Clone)]
 pub struct Lanes {
     ordinary: Handle,
+    commands: Handle,
     urgent: Handle,
     metrics: Handle,
-    /// Notified whenever a thread of the ordinary lane has nothing to do.
-    pub(super) ordinary_idle: Arc<Notify>,
 }
 
 impl Lanes {
     /// Starts the lanes. They run until the returned threads are dropped.
-    pub(crate) fn start() -> io::Result<(Self, [Threads; 3])> {
+    pub(crate) fn start() -> io::Result<(Self, [Threads; 4])> {
         // One core is left to Raft, because a container that exceeds its CPU quota is stopped as a whole. With two
         // threads, one long computation does not hold up all other requests.
-        let n_ordinary = (thread::available_parallelism().map_or(1, NonZero::get) - 1).clamp(2, 8);
-        let ordinary_idle = Arc::new(Notify::new());
+        let n_threads = ((thread::available_parallelism().map_or(1, NonZero::get) - 1) / 2).clamp(2, 4);
         let threads = [
-            Threads::start_reporting_idle("requests", n_ordinary, Arc::clone(&ordinary_idle))?,
+            Threads::start("requests", n_threads)?,
+            Threads::start("commands", n_threads)?,
             Threads::start("urgent", 2)?,
             Threads::start("metrics", 1)?,
         ];
-        let [ordinary, urgent, metrics] = threads.each_ref().map(|threads| threads.handle().clone());
-        Ok((Self { ordinary, urgent, metrics, ordinary_idle }, threads))
+        let [ordinary, commands, urgent, metrics] = threads.each_ref().map(|threads| threads.handle().clone());
+        Ok((Self { ordinary, commands, urgent, metrics }, threads))
     }
 
     /// The runtime on which the requests of `lane` run, with all tasks that they spawn.
     pub fn runtime(&self, lane: Lane) -> &Handle {
         match lane {
             Lane::Ordinary => &self.ordinary,
+            Lane::Commands => &self.commands,
             Lane::Urgent => &self.urgent,
             Lane::Metrics => &self.metrics,
         }
+    }
+
+    /// The runtime on which the leader executes a method of `pb.Master` once it is admitted.
+    pub(crate) fn of_command(&self, method: &str) -> &Handle {
+        self.runtime(if is_urgent(method) { Lane::Urgent } else { Lane::Commands })
     }
 
     /// Runs the routes of `router`, its fallback and its present layers in the lane of each request.
