@@ -1,4 +1,4 @@
-//! A client of the masters: it writes and reads registers at the current leader.
+//! A client of the masters: it writes and reads registers at the current leader. Some reads go to any master.
 //!
 //! A write whose result is unknown is repeated with the same number, as dmctl does, and given up after some tries.
 
@@ -18,6 +18,9 @@ const REGISTERS: u64 = 3;
 /// Longer than a master is patient.
 const WAIT_LIMIT: Duration = Duration::from_secs(3);
 const TRIES: u32 = 6;
+/// One read in so many goes to a random master. The master that has taken a client's last write is almost never stale,
+/// so only these reads test that followers and deposed leaders do not answer from their own state.
+const RANDOM_READS: u64 = 4;
 
 struct Client {
     number: u64,
@@ -98,14 +101,18 @@ impl Client {
             let state = service.read().await?;
             Some((state.applied().0, state.meta(&key).map(|value| value.value.clone())))
         };
-        let call = network::call(Addr::Client(self.number), Addr::Master(self.master), act);
+        let random = runtime::draw(|rng| (rng.u64(..RANDOM_READS) == 0).then(|| rng.u64(1..=self.n_masters)));
+        let master = random.unwrap_or(self.master);
+        let call = network::call(Addr::Client(self.number), Addr::Master(master), act);
         match timeout(WAIT_LIMIT, call).await {
             Ok(Ok(Some((index, seen)))) => {
                 history::record(Event::Returned { client: self.number, op, what, index, seen });
                 history::count("reads");
             }
             Ok(Ok(None)) | Ok(Err(_)) | Err(_) => {
-                self.turn_to(None);
+                if master == self.master {
+                    self.turn_to(None);
+                }
                 history::record(Event::Failed { client: self.number, op });
             }
         }
