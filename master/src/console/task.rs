@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::{Html, Response};
-use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
+use dm_config::{SourceConfig, TaskConfig, db::raw::Db, program::master::LOCAL_ADDR};
 use dm_cutover_rules::rollback_plan;
 use dm_model::TaskName;
 use dm_proto::pb::{self, master_server::Master};
@@ -33,7 +33,9 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
     let (context, state) = (visit.context(), visit.context().cluster.local());
     let mut setup = setup(&state, &task).unwrap_or_default();
-    setup.master_addrs = context.cluster.client_addresses().join(",");
+    let master_addrs = context.cluster.client_addresses();
+    setup.master_addrs = master_addrs.join(",");
+    setup.needs_master_addr = master_addrs.iter().all(|addr| addr != LOCAL_ADDR);
     if let Some(created_at) = state.task(&task).map(|it| it.created_at) {
         let key = format!("{name} {} {:?} {}", created_at.0, setup.sources, setup.target);
         let query = Box::pin(servers::describe(context.clone(), task.clone()));

@@ -47,6 +47,8 @@ pub struct Setup {
     pub n_proxies: usize,
     /// The value of `--master-addr` for this cluster.
     pub master_addrs: String,
+    /// No master has the address that dmctl uses by default.
+    pub needs_master_addr: bool,
     /// `host:port`.
     pub target: String,
     /// `host:port` by source ID.

@@ -159,6 +159,14 @@ fn summary(setup: &Setup, last: Option<pb::CutoverStatus>) -> String {
 }
 
 #[test]
+fn the_stage_bar_gives_the_address_that_its_commands_need() {
+    for needs_master_addr in [false, true] {
+        let setup = Setup { replicates: true, master_addrs: "m1:9000".into(), needs_master_addr, ..Setup::default() };
+        assert_eq!(summary(&setup, None).contains("export DM_MASTER_ADDR=m1:9000"), needs_master_addr);
+    }
+}
+
+#[test]
 fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
     use CutoverStage::{Blocking, Done, Undone};
     let rollback = |stage| pb::CutoverStatus { rollback: "reverse".into(), ..cutover(stage, &[]) };

@@ -39,7 +39,14 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         ("Rollback", bar.rollback()),
     ];
     let steps = steps.map(|(title, (step, body))| (title, step, body));
-    html! { div.journey { (bar.application()) (ui::steps(&steps)) } }
+    let export = format!("export DM_MASTER_ADDR={}", shell_word(&setup.master_addrs));
+    html! {
+        div.journey {
+            (bar.application())
+            (ui::steps(&steps))
+            @if setup.needs_master_addr { p.muted { "Before these commands, run " code { (export) } } }
+        }
+    }
 }
 
 struct Bar<'a> {
