@@ -255,20 +255,11 @@ async fn rotated_and_stored(bench: &Bench) -> Result<String> {
     Ok(file)
 }
 
-/// Begins a run, and waits until its stream has reached the end of the binlog. A stream that starts by GTID after a
-/// rotation skips the empty file with the rotate event, and so has no reason to store a position.
+/// Begins a run, and waits until its main stream has read an event. A stream that starts by GTID after a rotation skips
+/// the empty file with the rotate event, and so has no reason to store a position.
 async fn begin_streaming(bench: &Bench) -> Result<Run> {
-    let conn = bench.source.session().await?;
-    let at_the_end = format!(
-        "SELECT id FROM information_schema.processlist WHERE id > {} AND state LIKE '%has sent all binlog%'",
-        conn.id()
-    );
     let run = bench.begin().await?;
-    wait::until("the stream has reached the end", Duration::from_secs(40), || async {
-        Ok(bench.source.session().await?.query_first::<u64, _>(&at_the_end).await?)
-    })
-    .await?;
-    conn.disconnect().await?;
+    run.until("the main stream has read an event", |view| view.io_bytes > 0).await?;
     Ok(run)
 }
 
