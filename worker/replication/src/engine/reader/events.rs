@@ -104,9 +104,9 @@ impl Reader {
             | Body::StartEncryption
             | Body::Heartbeat(_)
             | Body::Ignorable
-            // It belongs to a statement in STATEMENT format, which is either ignored or stops the run.
-            | Body::StatementInput
             | Body::Unknown { ignorable: true, .. } => Ok(Flow::Done),
+            // It belongs to a statement in STATEMENT format, which is either ignored or stops the run.
+            Body::StatementInput => Ok(Flow::Done),
             Body::Rotate(rotate) => {
                 let file = rotate.file_name().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
                 if let Some(position) = self.cursor.stream.rotate(file, rotate.position, rotate.artificial) {
@@ -114,14 +114,12 @@ impl Reader {
                 }
                 Ok(Flow::Done)
             }
-            Body::Gtid(gtid) => {
-                self.announce(gtid.id.clone().map(Gtid::MySql)).map(|()| Flow::Done)
-            }
-            Body::MariaDbGtid(gtid) => {
-                self.announce_mariadb(gtid).map(|()| Flow::Done)
-            }
+            Body::Gtid(gtid) => self.announce(gtid.id.clone().map(Gtid::MySql)).map(|()| Flow::Done),
+            Body::MariaDbGtid(gtid) => self.announce_mariadb(gtid).map(|()| Flow::Done),
             Body::Query(query) => self.query(query, &event.header),
-            Body::Xid(_) => self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, src_ts).map(|()| Flow::Done),
+            Body::Xid(_) => {
+                self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, src_ts).map(|()| Flow::Done)
+            }
             Body::TableMap(map) => {
                 self.table_maps.learn(&mut self.cursor, &mut self.schemas, map)?;
                 if self.cursor.is_xa() {
@@ -136,12 +134,18 @@ impl Reader {
                 // statements. Inner events need no scan: MySQL logs a rollback only beside changes that it cannot undo,
                 // and does not compress such a transaction.
                 let cuts_slice = || self.table_maps.cuts_slice(&self.cursor, rows);
-if matches!(raw, Raw::Outer(_)) && let Some(blocked) = self.sequencer.rollbacks.look_for_rollbacks(&self.cursor, &mut self.questions, cuts_slice) { return Ok(Flow::Wait(blocked)); }
-Flow::after(self.rows_handler().handle(rows, src_ts))
+                if matches!(raw, Raw::Outer(_))
+                    && let Some(blocked) =
+                        self.sequencer.rollbacks.look_for_rollbacks(&self.cursor, &mut self.questions, cuts_slice)
+                {
+                    return Ok(Flow::Wait(blocked));
+                }
+                Flow::after(self.rows_handler().handle(rows, src_ts))
             }
             Body::TransactionPayload(payload) => {
                 let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = raw;
-                let payload_range = payload.range_in(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
+                let payload_range =
+                    payload.range_in(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
                 let payload_range = payload_range.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
                 Ok(Flow::Unpack(payload_range, event.header))
             }
