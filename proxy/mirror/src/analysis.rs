@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc::UnboundedSender};
 
 use crate::{
     catalog::Rules,
+    sequence::Ticket,
     state::Setup,
     tap::{Call, Input},
 };
@@ -20,6 +21,7 @@ use crate::{
 /// A statement that has been analyzed.
 pub(crate) struct Job {
     pub(crate) work: Work,
+    pub(crate) ticket: Ticket,
     /// Free again when the job is done.
     pub(crate) _slot: OwnedSemaphorePermit,
 }
@@ -44,7 +46,9 @@ pub(crate) fn start(
     let analyze = move || {
         for input in inputs {
             match input {
-                Input::Call(call) => drop(jobs.send(Job { work: work(&call, &mut rules), _slot: call.slot })),
+                Input::Call(call) => {
+                    drop(jobs.send(Job { work: work(&call, &mut rules), ticket: call.ticket, _slot: call.slot }))
+                }
                 Input::Rules(newer) => rules = newer,
                 Input::End => break,
             }

@@ -25,6 +25,7 @@ mod limits;
 mod mirror;
 mod pool;
 mod run;
+mod sequence;
 mod state;
 mod tally;
 mod tap;

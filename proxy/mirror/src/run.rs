@@ -33,6 +33,7 @@ use crate::{
     connection::{Outcome, Server},
     limits::{PAUSE, PAUSE_EVERY, TIME_LIMIT},
     pool::{Failure, Need, Pool},
+    sequence::Ticket,
     state::Setup,
     tally::{Example, Tally},
     tap::{Input, Intake, Tap},
@@ -196,10 +197,8 @@ impl Shared {
 
     async fn drain(&self) {
         let began = Instant::now();
-        while self.is_steady() && began.elapsed() < DRAIN_LIMIT {
-            if timeout(WATCH_EVERY, self.intake.drained()).await.is_ok() {
-                break;
-            }
+        while self.is_steady() && began.elapsed() < DRAIN_LIMIT && !self.intake.is_drained() {
+            sleep(WATCH_EVERY).await;
         }
     }
 
@@ -219,11 +218,13 @@ impl Shared {
     async fn lane(&self, pool: &Pool, jobs: &tokio::sync::Mutex<UnboundedReceiver<Job>>) {
         loop {
             let next = async { jobs.lock().await.recv().await };
-            let Some(Some(Job { work, _slot })) = self.stop.run_until_cancelled(next).await else { return };
+            let Some(Some(Job { work, ticket, _slot })) = self.stop.run_until_cancelled(next).await else { return };
             match work {
                 Work::Unrelated => self.count(Tally::add_unrelated),
                 Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
-                Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup)).await {
+                Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup, ticket))
+                    .await
+                {
                     Ok(outcome) => {
                         let outcome = outcome.after(source_latency);
                         self.count(|tally| tally.add(&trial, &setup, source_latency, outcome));
@@ -237,7 +238,8 @@ impl Shared {
         }
     }
 
-    async fn send(&self, pool: &Pool, trial: &Trial, setup: &Setup) -> Result<Outcome, Failure> {
+    async fn send(&self, pool: &Pool, trial: &Trial, setup: &Setup, ticket: Ticket) -> Result<Outcome, Failure> {
+        let _in_sequence = ticket.wait(|| self.intake.has_backlog()).await;
         let need = if matches!(trial.method(), Method::Set | Method::Role) { Need::Answers } else { Need::State };
         let mut connection = Box::pin(pool.take(setup, need)).await?;
         let refused = connection.restore(&setup.sets).await?;

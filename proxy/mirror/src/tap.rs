@@ -21,11 +21,14 @@ use tokio::{
 
 use crate::{
     catalog::Rules,
+    sequence::{Sequence, Ticket},
     state::{Journal, State},
 };
 
 /// Statements of up to 64 KiB that have been taken and are not yet tried.
 const CAPACITY: u32 = 1024;
+/// With more of them, the mirror has a backlog.
+const BACKLOG: u32 = CAPACITY / 4;
 /// An application that derives its `sql_mode` from the server's reads it within the first statements of a session.
 const N_OPENING_STATEMENTS: u32 = 8;
 
@@ -60,6 +63,7 @@ pub(crate) struct Call {
     /// After the statement.
     pub(crate) state: Arc<State>,
     pub(crate) latency: Duration,
+    pub(crate) ticket: Ticket,
     pub(crate) slot: OwnedSemaphorePermit,
 }
 
@@ -70,6 +74,7 @@ struct SessionTap {
     /// Of the current journal, once a statement has needed it.
     state: Option<Arc<State>>,
     n_statements: u32,
+    sequence: Sequence,
 }
 
 impl Tap {
@@ -77,7 +82,14 @@ impl Tap {
     pub fn recorder(&self) -> Box<dyn Recorder> {
         let mut intakes = self.0.subscribe();
         intakes.mark_changed();
-        Box::new(SessionTap { intakes, intake: None, journal: Journal::default(), state: None, n_statements: 0 })
+        Box::new(SessionTap {
+            intakes,
+            intake: None,
+            journal: Journal::default(),
+            state: None,
+            n_statements: 0,
+            sequence: Sequence::default(),
+        })
     }
 
     pub(crate) fn open(&self, intake: &Arc<Intake>) {
@@ -97,9 +109,17 @@ impl Intake {
         Self { percent, slots, queue, n_statements, n_unsampled, n_dropped }
     }
 
-    /// Waits until every statement that was taken has been tried. Cancel-safe.
-    pub(crate) async fn drained(&self) {
-        let _all_slots = self.slots.acquire_many(CAPACITY).await;
+    /// Whether every statement that was taken has been tried.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.n_untried() == 0
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.n_untried() > BACKLOG as usize
+    }
+
+    fn n_untried(&self) -> usize {
+        CAPACITY as usize - self.slots.available_permits()
     }
 
     /// Counts a statement, and returns its slot if the mirror takes it.
@@ -146,7 +166,8 @@ impl Recorder for SessionTap {
         let Some((intake, slot, latency)) = admitted else { return };
         let state = Arc::clone(self.state.get_or_insert_with(|| Arc::new(State::new(identity, &self.journal))));
         let database = session.database().unwrap_or_default().to_vec();
-        let call = Call { sql: statement.sql(), is_set: statement.is_set, database, state, latency, slot };
+        let ticket = self.sequence.ticket();
+        let call = Call { sql: statement.sql(), is_set: statement.is_set, database, state, latency, ticket, slot };
         let _may_have_ended = intake.queue.send(Input::Call(call));
     }
 }
