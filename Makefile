@@ -12,6 +12,8 @@ DM_GIT_COMMIT := $(shell test -e .git && git describe --always --dirty --abbrev=
 endif
 export DM_GIT_COMMIT
 BIN := $(CARGO_TARGET_DIR)/debug
+# Runs the tests of tests/cases whose names contain the next word.
+CASES = cargo test --locked --workspace --test cases
 # Optimised programs with the RocksDB of the cache. That brings its own LZ4, so --config replaces the build script that would compile another.
 BUILD_OPTIMISED = CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release \
 	--config "target.$$(rustc --print host-tuple).lz4.rustc-link-lib=[]" -p dm-master -p dm-worker -p dm-proxy -p dmctl
@@ -84,8 +86,7 @@ docs:
 
 # Regenerates docs/reference from the code; `make test` fails while a page is stale.
 ## Develop: Regenerate the manual's references from the code
-reference: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test manual
+reference: setup build
 	UPDATE_EXPECT=1 cargo test --locked --workspace --test manual reference_
 
 # Licences, duplicates, origins and known weaknesses of the crates that we depend on: deny.toml.
@@ -110,7 +111,7 @@ sim: setup
 CELLS ?= all
 ## Test: Kill or freeze a worker at every fail point
 matrix: setup build
-	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
+	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) $(CASES) matrix::nothing_is_lost -- --nocapture
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
 # `make test-all` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/development/proofs.md.
@@ -118,17 +119,15 @@ matrix: setup build
 HISTORY_SEED ?= 1
 ## Test: Replicate random DDL and rows for TIME seconds
 soak: setup
-	cargo test --locked -p dm-tests --test differential --no-run
-	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential after_random_histories -- --nocapture
-	DM_PAIRS=all cargo test --locked -p dm-tests --test servers what_one_version_takes -- --nocapture
+	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) $(CASES) after_random_histories -- --nocapture
+	DM_PAIRS=all $(CASES) servers::translation::what_one_version_takes -- --nocapture
 
 # Validation under random writes, DDL, killed workers and a source failover, for TIME seconds, on several pairs of servers side by
 # side. TIDB_SERVER adds TiDB. docs/development/proofs.md.
 .PHONY: soak-validation
 ## Test: Validate under writes and faults for TIME seconds
-soak-validation: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test validation
-	DM_SOAK=$(TIME) DM_SEED=$(SEED) cargo test --locked --workspace --test validation random:: -- \
+soak-validation: setup build
+	DM_SOAK=$(TIME) DM_SEED=$(SEED) $(CASES) validation::random:: -- \
 		--nocapture --test-threads 3 $(if $(TIDB_SERVER),--include-ignored)
 
 # One throttled copy under writes and DDL, for TIME seconds (two hours by default) and with little CPU time. It must end with equal
@@ -136,10 +135,9 @@ soak-validation: setup
 .PHONY: soak-copy
 COPY_TIME = $(if $(filter file,$(origin TIME)),7200,$(TIME))
 ## Test: Copy slowly under writes for TIME seconds (7200), and watch the memory
-soak-copy: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test rounds
+soak-copy: setup build
 	DM_SOAK=$(COPY_TIME) DM_SEED=$(SEED) $(if $(PROGRAMS),DM_PROGRAMS=$(abspath $(PROGRAMS))) \
-		cargo test --locked --workspace --test rounds long_copy:: -- --ignored --nocapture
+		$(CASES) rounds::long_copy:: -- --ignored --nocapture
 
 # The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
 # PAIR='mysql-8.0 to tidb' chooses the servers. docs/development/proofs.md.
@@ -148,16 +146,15 @@ PAIR ?= mariadb-10.11 to mariadb-10.11
 ## Test: Replicate the schema history in FOLDER
 application: setup
 	DM_APPLICATION='$(abspath $(or $(FOLDER),$(error say FOLDER=…)))' DM_PAIR='$(PAIR)' DM_HISTORY_SEED=$(HISTORY_SEED) \
-		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
+		$(CASES) the_schema_files_of_an_application -- --nocapture
 
 # WordPress and a Django site are migrated, and what `dmctl check-statements` predicts is compared with what fails on the target.
-# ONLY=django, mysql_to_mariadb or wordpress_mariadb_to_tidb selects cases. TIDB_SERVER adds those into TiDB. docs/development/proofs.md.
+# ONLY=django or ONLY=wordpress_mariadb selects the cases whose names begin so. TIDB_SERVER adds those into TiDB. docs/development/proofs.md.
 .PHONY: applications
 ## Test: Migrate WordPress and a Django site
-applications: setup
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test applications
-	cargo test --locked --workspace --test applications -- --ignored --nocapture --test-threads 1 \
-		$(ONLY) $(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
+applications: setup build
+	$(CASES) applications::$(ONLY) -- --ignored --nocapture --test-threads 1 \
+		$(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
 
 # A rolling upgrade to the working tree under writes. FROM is a git revision, or a folder with dm-master, dm-worker and dmctl.
 # TIDB_SERVER adds a run into TiDB. docs/reference/cluster.md.
@@ -175,7 +172,7 @@ freeze-formats: setup
 .PHONY: large-binlog
 ## Test: Read a binlog file of more than 4 GiB
 large-binlog: setup
-	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync --test relay large_file -- --test-threads 1 --nocapture
+	DM_BINLOG_MB=4200 $(CASES) large_file -- --test-threads 1 --nocapture
 
 # Schemathesis sends EXAMPLES generated requests to each operation of the HTTP API, and checks the responses against the
 # OpenAPI document. Needs python3 with venv.
@@ -187,10 +184,9 @@ $(SCHEMATHESIS_VENV)/bin/schemathesis:
 	python3 -m venv $(SCHEMATHESIS_VENV)
 	$(SCHEMATHESIS_VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
 ## Test: Send generated requests to the HTTP API
-schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test http_api
+schemathesis: setup build $(SCHEMATHESIS_VENV)/bin/schemathesis
 	SCHEMATHESIS=$(SCHEMATHESIS_VENV)/bin/schemathesis DM_EXAMPLES=$(EXAMPLES) \
-		cargo test --locked --workspace --test http_api schemathesis:: -- --ignored --nocapture
+		$(CASES) http_api::schemathesis:: -- --ignored --nocapture
 
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 ## Test: Fuzz the decoders, FUZZ_SECONDS each
@@ -239,8 +235,8 @@ SCREENSHOTS := overview-light-1280 task-light-1280 error-light-1280 shards-light
 ## Develop: Retake the manual's screenshots of the console
 screenshots: setup
 	mkdir -p $(CACHE)/screenshots
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test browser
-	DM_SCREENSHOTS=$(CACHE)/screenshots cargo test --locked --workspace --test browser -- --test-threads 1
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test cases
+	DM_SCREENSHOTS=$(CACHE)/screenshots $(CASES) browser:: -- --test-threads 1
 	cp $(SCREENSHOTS:%=$(CACHE)/screenshots/%.png) docs/images/
 
 # Installs optimised programs into PREFIX/bin. RocksDB is copied from the cache into PREFIX/lib/dm instead of being compiled.

@@ -2,9 +2,7 @@
 //! `dmctl check-statements` are compared with what fails on the target. `dmctl mirror` tries them in TiDB.
 //! docs/development/proofs.md has the results.
 
-#[path = "applications/application.rs"]
 mod application;
-#[path = "applications/migration.rs"]
 mod migration;
 
 use anyhow::{Result, ensure};

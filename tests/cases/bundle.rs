@@ -1,7 +1,5 @@
 //! `dmctl support-bundle`, with real servers and processes.
 
-mod bundle {
-    mod outages;
-    mod redaction;
-    mod unpacked;
-}
+mod outages;
+mod redaction;
+mod unpacked;

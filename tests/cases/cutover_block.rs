@@ -1,16 +1,10 @@
 //! The write block of a cutover (`dm_cutover::write_block`) on real servers, without a master.
 
-#[path = "cutover_block/closed.rs"]
 mod closed;
-#[path = "cutover_block/events.rs"]
 mod events;
-#[path = "cutover_block/fixture.rs"]
 mod fixture;
-#[path = "cutover_block/stories.rs"]
 mod stories;
-#[path = "cutover_block/unseen.rs"]
 mod unseen;
-#[path = "cutover_block/watching.rs"]
 mod watching;
 
 use std::time::Duration;
@@ -18,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 
-use crate::fixture::Shop;
+use crate::cutover_block::fixture::Shop;
 
 /// A story takes seconds, but its statements would wait for a metadata lock for a year.
 const STORY_LIMIT: Duration = Duration::from_secs(300);

@@ -1,25 +1,18 @@
 //! The checklist of a cutover on real servers, without a master. Each story runs the commands of its
 //! findings, and ends with an item that is `ok`.
 
-#[path = "cutover_checklist/accounts.rs"]
 mod accounts;
-#[path = "cutover_checklist/fixture.rs"]
 mod fixture;
-#[path = "cutover_checklist/hostile.rs"]
 mod hostile;
-#[path = "cutover_checklist/objects.rs"]
 mod objects;
-#[path = "cutover_checklist/tables.rs"]
 mod tables;
-#[path = "cutover_checklist/triggers.rs"]
 mod triggers;
-#[path = "cutover_checklist/updates.rs"]
 mod updates;
 
 use anyhow::{Context, Result};
 use dm_tests::{MariaDb, MySql, Server, ServerOptions, Version};
 
-use crate::fixture::Shop;
+use crate::cutover_checklist::fixture::Shop;
 
 /// Tells each story on a new copy of the shop.
 macro_rules! tell {

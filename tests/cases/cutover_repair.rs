@@ -1,6 +1,5 @@
 //! The repair of a rollback by comparison, with real servers and without a cluster.
 
-#[path = "cutover_repair/fixture.rs"]
 mod fixture;
 
 use anyhow::{Context, Result, ensure};
@@ -11,7 +10,7 @@ use dm_cutover_machine::{
 };
 use dm_tests::{ServerKind, Version, contents, server::replica};
 
-use crate::fixture::{Sides, changes, codes, ok};
+use crate::cutover_repair::fixture::{Sides, changes, codes, ok};
 
 /// What both sides have at the cutover. The child comes last by name, so a cascade would reach it before its repair.
 const COMMON: [&str; 10] = [

@@ -2,7 +2,6 @@
 //!
 //! `DM_SEED` chooses other random expressions and rows.
 
-#[path = "expression/random.rs"]
 mod random;
 
 use std::collections::BTreeMap;

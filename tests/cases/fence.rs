@@ -57,11 +57,8 @@ macro_rules! on_tidb {
     };
 }
 
-#[path = "fence/ddl.rs"]
 mod ddl;
-#[path = "fence/single_statement.rs"]
 mod single_statement;
-#[path = "fence/tidb.rs"]
 mod tidb;
 
 const SLICING: Slicing = Slicing { consistency: Consistency::Transaction, slice_rows: 10_000 };

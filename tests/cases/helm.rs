@@ -1,21 +1,16 @@
 //! The Helm chart, with a real Helm, etcd, kube-apiserver and kube-controller-manager. [`node`] stands in for the
 //! scheduler, the kubelet and DNS, and runs the pods as processes.
 
-#[path = "helm/control_plane.rs"]
 mod control_plane;
-#[path = "helm/lifecycle.rs"]
 mod lifecycle;
-#[path = "helm/node.rs"]
 mod node;
-#[path = "helm/pod.rs"]
 mod pod;
-#[path = "helm/shell.rs"]
 mod shell;
 
 use anyhow::Result;
 use dm_tests::process::binary;
 
-use crate::shell::Shell;
+use crate::helm::shell::Shell;
 
 #[test]
 fn a_password_secret_can_be_combined_with_other_password_directories() -> Result<()> {

@@ -1,10 +1,8 @@
 //! `explain`, the timeline and the webhook, with real servers and processes.
 
-mod insight {
-    mod explain;
-    mod migration;
-    mod progress;
-    mod receiver;
-    mod slow_link;
-    mod webhook;
-}
+mod explain;
+mod migration;
+mod progress;
+mod receiver;
+mod slow_link;
+mod webhook;

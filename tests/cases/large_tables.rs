@@ -1,10 +1,7 @@
 //! What the full copy does differently for large tables: deferred secondary indexes, and many writers, also without a key.
 
-#[path = "large_tables/indexes.rs"]
 mod indexes;
-#[path = "large_tables/keyless.rs"]
 mod keyless;
-#[path = "large_tables/writers.rs"]
 mod writers;
 
 use anyhow::Result;

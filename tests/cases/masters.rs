@@ -1,6 +1,5 @@
 //! Three masters in one process on loopback, and workers that only use the session protocol.
 
-#[path = "masters/fixture.rs"]
 mod fixture;
 
 use std::time::Duration;
@@ -20,7 +19,7 @@ use dm_state::{
 use dm_tests::cluster::FakeWorker;
 use tonic::Code;
 
-use crate::fixture::Masters;
+use crate::masters::fixture::Masters;
 
 /// Far longer than anything here takes, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -5,30 +5,20 @@
 //! Two cells of each row are chosen by `DM_SEED` (default 1), which is printed. `DM_MATRIX=all` runs every cell, and
 //! `ci` two of a few rows. Any other text runs those whose name contains it, as a failure prints it.
 
-#[path = "matrix/cell.rs"]
 mod cell;
-#[path = "matrix/config.rs"]
 mod config;
-#[path = "matrix/environment.rs"]
 mod environment;
-#[path = "matrix/fence_rules.rs"]
 mod fence_rules;
-#[path = "matrix/load.rs"]
 mod load;
-#[path = "matrix/run.rs"]
 mod run;
-#[path = "matrix/worker_process.rs"]
 mod worker_process;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{collections::{BTreeMap, VecDeque}, sync::Arc, time::Instant};
 
 use cell::{Action, Cell};
 use dm_tests::ServerKind;
 use environment::{Servers, Stream};
+use parking_lot::Mutex;
 
 const SEED: u64 = 1;
 
@@ -90,14 +80,14 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
                     Ok(()) => println!("matrix: {cell}: ok ({:.1?})", ran.took),
                     Err(error) => println!("matrix: {cell}: FAILED ({:.1?}): {error:#}", ran.took),
                 }
-                done.lock().unwrap_or_else(PoisonError::into_inner).push((cell, ran));
+                done.lock().push((cell, ran));
             }
         }));
     }
     for stream in streams {
         stream.await.expect("a stream of cells");
     }
-    let done = done.lock().unwrap_or_else(PoisonError::into_inner);
+    let done = done.lock();
     println!("{}", table(&done));
     println!("matrix: {} of {n_cells} cells in {:.0?}", done.len(), begun.elapsed());
     let failed: Vec<String> = done

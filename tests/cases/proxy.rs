@@ -1,17 +1,13 @@
 //! dm-proxy as a process, with a real cluster and two real servers. `proxy_sessions` tests the MySQL protocol.
 
-mod proxy {
-    pub(crate) mod application;
-    mod checklist;
-    mod clients;
-    mod cutovers;
-    mod exposure;
-    pub(crate) mod fixture;
-    mod holds;
-    mod lifecycle;
-    mod mirror_report;
-    mod restarts;
-    mod workload;
-}
-
-use proxy::{application, fixture};
+mod application;
+mod checklist;
+mod clients;
+mod cutovers;
+mod exposure;
+mod fixture;
+mod holds;
+mod lifecycle;
+mod mirror_report;
+mod restarts;
+mod workload;

@@ -2,17 +2,11 @@
 //!
 //! A rate limit keeps the copy from finishing until a test lifts it, and the tests wait for rounds, not for time.
 
-#[path = "rounds/ddl.rs"]
 mod ddl;
-#[path = "rounds/long_copy.rs"]
 mod long_copy;
-#[path = "rounds/one_view.rs"]
 mod one_view;
-#[path = "rounds/random.rs"]
 mod random;
-#[path = "rounds/schema.rs"]
 mod schema;
-#[path = "rounds/shape.rs"]
 mod shape;
 
 use std::sync::atomic::{AtomicBool, Ordering};

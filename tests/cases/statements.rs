@@ -1,20 +1,15 @@
 //! The statement check (`dm-statement-check`) on real servers with running replication, without a master.
 
-#[path = "statements/coverage.rs"]
 mod coverage;
-#[path = "statements/findings.rs"]
 mod findings;
-#[path = "statements/fixture.rs"]
 mod fixture;
-#[path = "statements/hostile.rs"]
 mod hostile;
-#[path = "statements/writes.rs"]
 mod writes;
 
 use anyhow::Result;
 use dm_tests::{ServerKind, Version};
 
-use crate::fixture::Shop;
+use crate::statements::fixture::Shop;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn from_mariadb_to_mysql() -> Result<()> {

@@ -3,15 +3,10 @@
 //! bring it to the target. `DM_DDL_HISTORIES` sets the number of histories, `DM_SEED` the first of them; a difference
 //! is printed with its seed.
 
-#[path = "table_defs/compare.rs"]
 mod compare;
-#[path = "table_defs/history.rs"]
 mod history;
-#[path = "table_defs/random_ddl.rs"]
 mod random_ddl;
-#[path = "table_defs/random_keys.rs"]
 mod random_keys;
-#[path = "table_defs/replicated_keys.rs"]
 mod replicated_keys;
 
 use std::ops::Range;

@@ -12,8 +12,8 @@ fi
 
 recording=$(mktemp -d)
 trap 'rm -rf "$recording"' EXIT
-cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test upgrade --example stored-names
-DM_RECORD_TO=$recording cargo test --locked --workspace --test upgrade record::
+cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test cases --example stored-names
+DM_RECORD_TO=$recording cargo test --locked --workspace --test cases upgrade::record::
 "${CARGO_TARGET_DIR:?run this through make}/debug/examples/stored-names" >"$recording/names.txt"
 mkdir "$folder"
 cp "$recording"/{cluster.tar.gz,names.txt} master/raft/src/codec/tests/golden_*.txt "$folder"

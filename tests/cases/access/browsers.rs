@@ -6,7 +6,7 @@ use dm_model::UnixMillis;
 use dm_tests::cluster::{Cluster, Options};
 use tonic::Code;
 
-use crate::fixture::{JOIN, call, create_token, curl, has, with_token, words};
+use crate::access::fixture::{JOIN, call, create_token, curl, has, with_token, words};
 
 /// A path without a page: 404 shows that the guard has let the request pass.
 const PAGE: &str = "/dashboard/nothing";

@@ -10,7 +10,7 @@ use dm_tests::{
 };
 use tonic::Code;
 
-use crate::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, words};
+use crate::access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, words};
 
 /// The flags and the identity of a new certificate.
 pub(crate) fn sign(authority: &Authority, name: &str) -> Result<(Vec<String>, Tls)> {

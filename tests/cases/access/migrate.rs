@@ -8,8 +8,8 @@ use nix::sys::signal::Signal;
 use tonic::Code;
 
 use crate::{
-    fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, with_token},
-    shop::{Shop, proc_file},
+    access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, with_token},
+    migrate::fixture::{Shop, proc_file},
 };
 
 #[tokio::test]

@@ -24,10 +24,11 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Streaming};
 
 use crate::{
-    certificates::sign,
+    access::{    certificates::sign,
     fixture::{LIMIT, audited, call, curl, has, output, words},
     migrate::addresses,
-    shop::Shop,
+},
+    migrate::fixture::Shop,
 };
 
 const ATTACH_PROXY: &str = "dm.proxy.Proxies/AttachProxy";

@@ -5,7 +5,7 @@ use dm_access::{Identity, Policy, Rules, forwarded::Client};
 use dm_tests::cluster::{Cluster, Options};
 use tonic::Code;
 
-use crate::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, has, output, with_token, words};
+use crate::access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, has, output, with_token, words};
 
 #[tokio::test]
 async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> Result<()> {

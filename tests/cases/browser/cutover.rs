@@ -9,7 +9,7 @@ use dm_tests::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{fixture::*, operations::confirm, page::Page};
+use crate::browser::{fixture::*, operations::confirm, page::Page};
 
 const SUMMARY: &str = "task?name=billing";
 const TAB: &str = "task?name=billing&tab=cutover";

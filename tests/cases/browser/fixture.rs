@@ -11,7 +11,7 @@ use dm_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{chromium::LIMIT, page::Page};
+use crate::browser::{chromium::LIMIT, page::Page};
 
 pub(crate) const SOURCES: [&str; 2] = ["db-eu", "db-us"];
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{chromium::LIMIT, fixture::*, page::Page};
+use crate::browser::{chromium::LIMIT, fixture::*, page::Page};
 
 const ADD_KEY: &str = "ALTER TABLE billing.invoices ADD UNIQUE one_each (amount)";
 

@@ -8,7 +8,7 @@ use dm_tests::wait;
 use serde_json::{Value, json};
 use tokio::{process::Command, sync::Mutex};
 
-use crate::chromium::{Chromium, LIMIT};
+use crate::browser::chromium::{Chromium, LIMIT};
 
 /// A part of the database password in the wizard's tests. No page and no URL may contain it.
 pub(crate) const SECRET: &str = "s3cret";

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_tests::writer::Writer;
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::browser::{
     fixture::*,
     page::{OTHER_LOOKS, screenshot_folder},
 };

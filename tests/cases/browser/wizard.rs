@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerOptions, Version, certificates::Authority, process::binary};
 use tokio::process::Command;
 
-use crate::{fixture::*, page::Page};
+use crate::browser::{fixture::*, page::Page};
 
 const NEXT: &str = "[data-next]";
 const PASSWORD: &str = "s3cret @/%41\"&";

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, cluster::Options, pair::end_of_log};
 use serde_json::Value;
 
-use crate::fixture::{Bench, says, source_text};
+use crate::cluster::fixture::{Bench, says, source_text};
 
 /// A cluster whose source `one` is the returned server. `bench.source` can be its primary.
 async fn start(kind: ServerKind, option: &str) -> Result<(Bench, Server)> {

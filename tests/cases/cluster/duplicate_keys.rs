@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 use serde_json::{Value, json};
 
-use crate::fixture::{Bench, execute, says, source_text};
+use crate::cluster::fixture::{Bench, execute, says, source_text};
 
 async fn start() -> Result<Bench> {
     let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;

@@ -2,11 +2,8 @@
 //! master has forgotten a vote, and replication was never interrupted. `DM_KILLS` sets how often each is killed (10 by
 //! default). Then their disks become full or fail, and one master is down for a long time.
 
-#[path = "durability/disk.rs"]
 mod disk;
-#[path = "durability/lag.rs"]
 mod lag;
-#[path = "durability/votes.rs"]
 mod votes;
 
 use std::{collections::BTreeMap, path::Path, time::Instant};

@@ -1,20 +1,12 @@
 //! What a user of DM brings along: tasks that DM has run, and exported files. And the rollback.
 
-#[path = "from_dm/answers.rs"]
 mod answers;
-#[path = "from_dm/binlog_schema.rs"]
 mod binlog_schema;
-#[path = "from_dm/files.rs"]
 mod files;
-#[path = "from_dm/precheck.rs"]
 mod precheck;
-#[path = "from_dm/real_dm.rs"]
 mod real_dm;
-#[path = "from_dm/recorded.rs"]
 mod recorded;
-#[path = "from_dm/rollback_plan.rs"]
 mod rollback_plan;
-#[path = "from_dm/updates.rs"]
 mod updates;
 
 use anyhow::Result;

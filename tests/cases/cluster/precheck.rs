@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 
-use crate::fixture::{Bench, task_text};
+use crate::cluster::fixture::{Bench, task_text};
 
 /// `refused`: a definition that the target has no equal for. `told`: what the warnings have to name.
 async fn check(target: Version, refused: &str, told: &[&str]) -> Result<()> {

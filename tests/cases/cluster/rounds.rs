@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::Value;
 
-use crate::fixture::{Bench, SOON, refused, says};
+use crate::cluster::fixture::{Bench, SOON, refused, says};
 
 /// Waits until the status of replication is as wanted, and checks that the copy does not look complete.
 async fn until_replication(bench: &Bench, what: &str, is_so: impl Fn(&Value) -> bool) -> Result<Value> {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{ServerKind, cluster::Options};
 
-use crate::fixture::{Bench, says};
+use crate::cluster::fixture::{Bench, says};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<()> {

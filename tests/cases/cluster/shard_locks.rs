@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, http, wait};
 use serde_json::Value;
 
-use crate::{
+use crate::cluster::{
     fixture::{Bench, SOON, refused, rows, says},
     gauges::scrape,
 };

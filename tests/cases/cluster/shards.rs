@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::{Value, json};
 
-use crate::{
+use crate::cluster::{
     fixture::{Bench, SOON, refused, rows, says},
     gauges::wait_gauge,
 };

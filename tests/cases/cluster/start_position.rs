@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, pair::end_of_log};
 
-use crate::fixture::{Bench, says};
+use crate::cluster::fixture::{Bench, says};
 
 async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, cluster::Options};
 
-use crate::fixture::{Bench, refused, says};
+use crate::cluster::fixture::{Bench, refused, says};
 
 const OFF: (&str, &str) = ("--skip-log-bin", "log_bin is OFF");
 const STATEMENT: (&str, &str) = ("--binlog-format=STATEMENT", "binlog_format is STATEMENT");

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use dm_tests::{subtask::LIMIT, validated_task::ValidatedTask, wait};
 
-use crate::fixture::{Fixture, MARIA, rule, script};
+use crate::columns::fixture::{Fixture, MARIA, rule, script};
 
 const VALIDATOR: &str = "validators: {v: {mode: full, budget: 100%}}\n";
 

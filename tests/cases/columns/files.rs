@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_subtask::end::UnitEnd;
 use dm_tests::server::mysqldump;
 
-use crate::fixture::{Fixture, MARIA};
+use crate::columns::fixture::{Fixture, MARIA};
 
 #[tokio::test]
 async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {

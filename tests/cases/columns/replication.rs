@@ -5,7 +5,7 @@ use dm_model::TableName;
 use dm_subtask::assignment::TableAction;
 use dm_tests::{Version, subtask::LIMIT, wait};
 
-use crate::fixture::{Fixture, MARIA, rule, script};
+use crate::columns::fixture::{Fixture, MARIA, rule, script};
 
 const MORE_TABLES: &str = "
     CREATE TABLE users_log (ssn VARCHAR(20), n INT);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{
+use crate::console::{
     client::{LIMIT, encode},
     fixture::*,
 };

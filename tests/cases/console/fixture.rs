@@ -11,7 +11,7 @@ use dm_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::client::{Client, LIMIT, encode};
+use crate::console::client::{Client, LIMIT, encode};
 
 pub(crate) const TASK: &str = "<xss> \"it's\" &x=#/../🦀";
 pub(crate) const OVERVIEW: &str = "/dashboard/";

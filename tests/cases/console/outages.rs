@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 
-use crate::fixture::*;
+use crate::console::fixture::*;
 
 /// Only a worker's report has the binlog position.
 const REPORTED: &str = "at mysql-bin.";
@@ -13,7 +13,7 @@ async fn without_a_leader_pages_have_the_last_state_and_no_buttons() -> Result<(
     let mut it = Box::pin(Fixture::start(2)).await?;
     let pause = it.client.click(&it.client.get(&tab("")).await?, "pause-task").await?;
     it.client.until(&tab("tables"), "app.shard_1").await?;
-    let leader = it.cluster.wait_leader(crate::client::LIMIT).await?;
+    let leader = it.cluster.wait_leader(crate::console::client::LIMIT).await?;
     it.cluster.process(&leader)?.kill()?;
 
     it.client.until(OVERVIEW, "data-stale").await?.expect(&[REPLICATING])?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{client::encode, fixture::*};
+use crate::console::{client::encode, fixture::*};
 
 #[tokio::test]
 async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Result<()> {

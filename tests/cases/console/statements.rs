@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_proto::pb::{self, master_client::MasterClient};
 use serde_json::Value;
 
-use crate::fixture::*;
+use crate::console::fixture::*;
 
 /// The values contain `hush`. The target refuses the second statement while it lacks the FULLTEXT index.
 const LOG: &str = "\t\t     7 Init DB\tapp\n\
@@ -83,7 +83,7 @@ async fn as_a_viewer(it: &Fixture) -> Result<()> {
     fs::write(it.cluster.folder().join("token"), admin["token"].as_str().context("find the token")?)?;
     let viewer = dmctl.ok(&["--token-file", "token", "access", "create-token", "guest", "--role", "viewer"]).await?;
     let token = viewer["token"].as_str().context("find the token")?;
-    dm_tests::wait::until("the follower to know the token", crate::client::LIMIT, || async {
+    dm_tests::wait::until("the follower to know the token", crate::console::client::LIMIT, || async {
         client.post("/dashboard/login", &[("token", token)]).await?.expect(&["data-logout"]).map(Some)
     })
     .await?;

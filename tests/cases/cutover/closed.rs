@@ -5,7 +5,7 @@ use dm_tests::{ServerKind, http, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use crate::fixture::{Environment, SOON, UTF8, application_writes, checklist, items, migrate_application};
+use crate::cutover::fixture::{Environment, SOON, UTF8, application_writes, checklist, items, migrate_application};
 
 const BROKEN: u64 = 62613;
 const BEHIND: u64 = 62614;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Version, contents};
 
-use crate::fixture::{Environment, application_writes, migrate_application};
+use crate::cutover::fixture::{Environment, application_writes, migrate_application};
 
 /// The defaults of MariaDB and TiDB differ, and TiDB has neither triggers nor routines.
 const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements";

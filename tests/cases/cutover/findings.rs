@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, Version};
 use serde_json::Value;
 
-use crate::fixture::{Environment, UTF8, checklist, items};
+use crate::cutover::fixture::{Environment, UTF8, checklist, items};
 
 const DRY_RUN: &str = "cutover wiki --dry-run --block external --no-reverse";
 /// A session as MediaWiki opens it, and one of DM's.

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{Environment, items, migrate_library};
+use crate::cutover::fixture::{Environment, items, migrate_library};
 
 const ACCOUNTS: [&str; 3] =
     ["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON lib.* TO app", "GRANT SELECT ON lib.a_count TO app"];

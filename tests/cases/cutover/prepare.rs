@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{Environment, items, source_text};
+use crate::cutover::fixture::{Environment, items, source_text};
 
 const PASSWORD: &str = "hush-of-the-application";
 const TRIGGER: &str = "CREATE TRIGGER desk.stamp BEFORE INSERT ON desk.ticket FOR EACH ROW SET NEW.n = 7";

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Environment, SOON, migrate_application};
+use crate::cutover::fixture::{Environment, SOON, migrate_application};
 
 async fn until_target_has(env: &Environment, sql: &str, expected: u64) -> Result<()> {
     wait::until(sql, SOON, || async { Ok((env.target.number(sql).await? == expected).then_some(())) }).await

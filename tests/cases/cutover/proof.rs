@@ -5,7 +5,7 @@ use dm_tests::{Server, ServerKind, Version, config_text, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use crate::fixture::{Environment, SOON, UTF8, checklist, items, results};
+use crate::cutover::fixture::{Environment, SOON, UTF8, checklist, items, results};
 
 /// For an application that is not running, between servers of different kinds.
 const STOPPED: &str = "--block external --no-reverse --accept-items=schema,accounts,settings --watch 1ms";

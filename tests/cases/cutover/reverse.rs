@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, config_text, contents, wait};
 use mysql_async::{Row, prelude::Queryable};
 
-use crate::fixture::{Environment, SOON, application_writes, migrate_application, migrate_library, source_text};
+use crate::cutover::fixture::{Environment, SOON, application_writes, migrate_application, migrate_library, source_text};
 
 const ENABLED_EVENTS: &str = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
 /// The library has no account of an application, and the defaults of MySQL and MariaDB differ.

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Environment, SOON, application_writes, migrate_application};
+use crate::cutover::fixture::{Environment, SOON, application_writes, migrate_application};
 
 async fn start() -> Result<Environment> {
     let env = Environment::start(ServerKind::MariaDb.into(), 1).await?;

@@ -5,7 +5,7 @@ use dm_tests::{Server, ServerKind, process::Process, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{Environment, SOON, application_writes, migrate_application};
+use crate::cutover::fixture::{Environment, SOON, application_writes, migrate_application};
 
 /// While the returned transaction is open, no trigger of `table` can be created or dropped.
 async fn reader(server: &Server, table: &str) -> Result<Conn> {

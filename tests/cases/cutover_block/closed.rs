@@ -10,7 +10,7 @@ use dm_cutover_machine::{
 use dm_tests::{Server, ServerKind, ServerOptions, server::replica, wait};
 use mysql_async::{BinlogStream, BinlogStreamRequest, Conn, prelude::Queryable};
 
-use crate::fixture::{INCREMENT, SOON, Shop, migration, ok, sendable, with};
+use crate::cutover_block::fixture::{INCREMENT, SOON, Shop, migration, ok, sendable, with};
 
 /// The errors of MySQL and MariaDB.
 const ACCOUNT_LOCKED: [u16; 2] = [3118, 4151];
@@ -25,7 +25,7 @@ async fn start(kind: ServerKind) -> Result<(Server, Server)> {
 /// The block has no reverse task, as for every TiDB target.
 async fn survives_a_restart(kind: ServerKind, options: Options) -> Result<()> {
     let (mut source, target) = start(kind).await?;
-    let attempt = Shop::reset(&source, &target).await?.survey_as("dm", options, false).await?.finds(&[])?;
+    let attempt = Shop::reset(&source, &target).await?.assess_as("dm", options, false).await?.finds(&[])?;
     let attempt = attempt.plans(BlockKind::Server, &["account app@% locked", "read_only on"])?;
     attempt.impose().await?;
     source.restart().await?;

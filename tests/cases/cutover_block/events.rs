@@ -5,7 +5,7 @@ use dm_cutover_machine::{Options, checklist::Severity, options::BlockKind};
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{INCREMENT, Shop, with};
+use crate::cutover_block::fixture::{INCREMENT, Shop, with};
 
 pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<()> {
     shop.add_crm().await?;
@@ -22,10 +22,10 @@ pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<
     let definitions = "SELECT GROUP_CONCAT(status, definer, character_set_client, collation_connection, sql_mode, time_zone \
                        ORDER BY event_name) FROM information_schema.events";
     let before = shop.source.text(definitions).await?;
-    let refused = shop.survey(with(BlockKind::External)).await?.finds(&[61506])?;
-    ensure!(refused.survey.item.findings[0].command.ends_with("EVENT `crm`.`sales` DISABLE;"));
+    let refused = shop.assess(with(BlockKind::External)).await?.finds(&[61506])?;
+    ensure!(refused.assessment.item.findings[0].command.ends_with("EVENT `crm`.`sales` DISABLE;"));
 
-    let attempt = shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
+    let attempt = shop.assess(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
     let restrictions =
         ["event `shop`.`slow` disabled", "event `crm`.`sales` disabled", "account app@% locked", "read_only on"];
     let attempt = attempt.plans(BlockKind::Server, &restrictions)?;
@@ -48,7 +48,7 @@ pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<
 /// The scheduler stores the status ENABLED after ALTER EVENT has taken the event from its queue.
 pub(crate) async fn an_event_that_is_due_during_the_block_runs_again(shop: &Shop<'_>) -> Result<()> {
     shop.run(&[&format!("CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO {INCREMENT}")]).await?;
-    let attempt = shop.survey(with(BlockKind::Accounts)).await?.finds(&[])?;
+    let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
     let (counter, mut root) = ("SELECT n FROM shop.t WHERE id = 1", shop.source.root().await?);
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for % lock'";
     shop.has("the event", counter, shop.counter().await? + 1).await?;
@@ -74,17 +74,17 @@ pub(crate) async fn an_event_that_dm_cannot_read_is_not_ready(shop: &Shop<'_>) -
     shop.run(&[&sell, &format!("CREATE EVENT crm.sales {daily} CALL sell")]).await?;
     shop.add_lean().await?;
     shop.run(&["GRANT PROCESS ON *.* TO lean"]).await?;
-    let hidden = shop.survey_as("lean", with(BlockKind::External), true).await?.finds(&[61508])?;
-    ensure!(hidden.survey.item.severity() == Some(Severity::Blocks));
+    let hidden = shop.assess_as("lean", with(BlockKind::External), true).await?.finds(&[61508])?;
+    ensure!(hidden.assessment.item.severity() == Some(Severity::Blocks));
     shop.run(&hidden.commands()).await?;
-    shop.survey_as("lean", with(BlockKind::External), true).await?.finds(&[61506])?;
+    shop.assess_as("lean", with(BlockKind::External), true).await?.finds(&[61506])?;
 
     let dynamic = format!("CREATE EVENT crm.sales {daily} BEGIN PREPARE s FROM @text; EXECUTE s; END");
     shop.run(&["DROP EVENT crm.sales", &dynamic]).await?;
-    let opaque = shop.survey(with(BlockKind::External)).await?.finds(&[61507])?;
-    ensure!(opaque.survey.item.severity() == Some(Severity::Blocks));
+    let opaque = shop.assess(with(BlockKind::External)).await?.finds(&[61507])?;
+    ensure!(opaque.assessment.item.severity() == Some(Severity::Blocks));
     shop.run(&["DROP EVENT crm.sales", &dynamic.replace("@text", "@other")]).await?;
-    let edited = shop.survey(with(BlockKind::External)).await?.finds(&[61507])?;
-    ensure!(edited.survey.item.findings[0].id != opaque.survey.item.findings[0].id);
+    let edited = shop.assess(with(BlockKind::External)).await?.finds(&[61507])?;
+    ensure!(edited.assessment.item.findings[0].id != opaque.assessment.item.findings[0].id);
     Ok(())
 }

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover::{
     Inventory, Migration,
-    write_block::{self, Survey, Watch},
+    write_block::{self, Assessment, Watch},
 };
 use dm_cutover_machine::{CommitPoint, Options, options::BlockKind, plan::WriteBlock};
 use dm_mysql::inspector::Inspector;
@@ -28,10 +28,10 @@ pub(crate) struct Shop<'a> {
     pub(crate) target: &'a Server,
 }
 
-/// A cutover that has been surveyed.
+/// A cutover that has been assessed.
 pub(crate) struct Attempt {
     pub(crate) migration: Migration,
-    pub(crate) survey: Survey,
+    pub(crate) assessment: Assessment,
     progress: watch::Receiver<String>,
 }
 
@@ -107,16 +107,16 @@ impl<'a> Shop<'a> {
         self.source.number("SELECT n FROM shop.t WHERE id = 1").await
     }
 
-    /// Surveys as `dm`, for a cutover with a reverse task.
-    pub(crate) async fn survey(&self, options: Options) -> Result<Attempt> {
-        self.survey_as("dm", options, true).await
+    /// Assesses as `dm`, for a cutover with a reverse task.
+    pub(crate) async fn assess(&self, options: Options) -> Result<Attempt> {
+        self.assess_as("dm", options, true).await
     }
 
-    pub(crate) async fn survey_as(&self, user: &str, options: Options, starts_reverse: bool) -> Result<Attempt> {
+    pub(crate) async fn assess_as(&self, user: &str, options: Options, starts_reverse: bool) -> Result<Attempt> {
         let (migration, progress) = migration(user, self.source, self.target, options)?;
         let inventory = ok(Inventory::read(&migration).await)?;
-        let survey = ok(sendable(write_block::survey(&migration, &inventory, starts_reverse)).await)?;
-        Ok(Attempt { migration, survey, progress })
+        let assessment = ok(sendable(write_block::assess(&migration, &inventory, starts_reverse)).await)?;
+        Ok(Attempt { migration, assessment, progress })
     }
 
     /// Four sessions that repeat `BEGIN`, `n_updates` updates of one row with 20 ms after each, and `COMMIT`.
@@ -135,18 +135,18 @@ impl<'a> Shop<'a> {
 
 impl Attempt {
     pub(crate) fn block(&self) -> &WriteBlock {
-        &self.survey.blocks[0]
+        &self.assessment.blocks[0]
     }
 
     /// The statements that the findings print.
     pub(crate) fn commands(&self) -> Vec<&str> {
-        self.survey.item.findings.iter().flat_map(|it| it.command.lines()).collect()
+        self.assessment.item.findings.iter().flat_map(|it| it.command.lines()).collect()
     }
 
     /// Fails unless the findings have these codes.
     pub(crate) fn finds(self, codes: &[u32]) -> Result<Self> {
-        let found: Vec<u32> = self.survey.item.findings.iter().map(|it| it.code).collect();
-        ensure!(found == codes, "expected {codes:?}: {:#?}", self.survey);
+        let found: Vec<u32> = self.assessment.item.findings.iter().map(|it| it.code).collect();
+        ensure!(found == codes, "expected {codes:?}: {:#?}", self.assessment);
         Ok(self)
     }
 
@@ -155,7 +155,7 @@ impl Attempt {
         let mut planned: Vec<String> = self.block().restrictions.iter().map(write_block::describe).collect();
         // Only MySQL has it.
         planned.retain(|it| it != "super_read_only on");
-        ensure!(self.block().kind == kind && planned == restrictions, "{:#?}", self.survey);
+        ensure!(self.block().kind == kind && planned == restrictions, "{:#?}", self.assessment);
         Ok(self)
     }
 
@@ -170,7 +170,7 @@ impl Attempt {
         let outage = sendable(async {
             write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;
             let sources = watch.mark(migration).await?;
-            watch.verify(migration, &self.survey.blocks).await.map(|()| sources)
+            watch.verify(migration, &self.assessment.blocks).await.map(|()| sources)
         });
         let sources = tokio::time::timeout(SOON, outage).await.with_context(|| self.progress.borrow().clone())?;
         Ok((watch, CommitPoint { sources: ok(sources)?, ..CommitPoint::default() }))

@@ -6,7 +6,7 @@ use dm_cutover_machine::{Options, options::BlockKind};
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{INCREMENT, Shop, fails, migration, ok, sendable, with};
+use crate::cutover_block::fixture::{INCREMENT, Shop, fails, migration, ok, sendable, with};
 
 const APP_LOCKED: &str = "account app@% locked";
 
@@ -19,11 +19,11 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
         let (before, application) = (shop.counter().await?, shop.start_application("app", n_updates).await?);
         let kinds = [(BlockKind::Accounts, &[APP_LOCKED][..]), (BlockKind::Server, &[APP_LOCKED, "read_only on"])];
         for (kind, restrictions) in kinds {
-            let attempt = shop.survey(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
+            let attempt = shop.assess(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
             let (mut watch, _) = attempt.impose().await?;
             let (n_commits, blocked) = (application.n_commits(), shop.counter().await?);
             ensure!(blocked >= before + n_commits * n_updates, "an acknowledged commit is missing");
-            ok(watch.verify(&attempt.migration, &attempt.survey.blocks).await)?;
+            ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
             attempt.admit_reverse().await?;
             // No row lock is left for the reverse task to wait for.
             shop.source.execute(&["SET innodb_lock_wait_timeout = 10", "SELECT * FROM shop.t FOR UPDATE"]).await?;
@@ -31,7 +31,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
             attempt.lift().await?;
             application.await_commits().await?;
         }
-        let external = shop.survey(with(BlockKind::External)).await?.finds(&[])?;
+        let external = shop.assess(with(BlockKind::External)).await?.finds(&[])?;
         fails(external.impose().await, 60540)?;
         application.stop().await;
         external.impose().await?;
@@ -39,7 +39,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
 
     // After error 1290, this transaction is never rolled back.
     let mut careless = shop.begin(INCREMENT).await?;
-    let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
+    let attempt = shop.assess(with(BlockKind::Server)).await?.finds(&[])?;
     attempt.impose().await?;
     attempt.lift().await?;
     ensure!(careless.query_drop("COMMIT").await.is_err());
@@ -50,7 +50,7 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     shop.run(&["GRANT ALL ON *.* TO app"]).await?;
     let mut open = shop.begin("UPDATE shop.t SET n = 7 WHERE id = 2").await?;
     let application = shop.start_application("app", 1).await?;
-    let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
+    let attempt = shop.assess(with(BlockKind::Server)).await?.finds(&[])?;
     let attempt = attempt.plans(BlockKind::Server, &[APP_LOCKED, "read_only on"])?;
     attempt.impose().await?;
     attempt.admit_reverse().await?;
@@ -60,7 +60,7 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     // In a rollback, this server is the target.
     let (back, _) = migration("dm", shop.target, shop.source, Options::default())?;
     let (inherited, findings) =
-        ok(sendable(write_block::survey_target(&back, attempt.block().restrictions.clone())).await)?;
+        ok(sendable(write_block::assess_target(&back, attempt.block().restrictions.clone())).await)?;
     ensure!(findings.is_empty() && inherited == attempt.block().restrictions[..2], "{inherited:?}");
     let mut session = attempt.session().await?;
     ok(write_block::lift(&mut session, &inherited).await)?;
@@ -86,57 +86,57 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     } else {
         shop.run(&["CREATE ROLE clerk", "GRANT DELETE ON `sh%`.* TO clerk", "GRANT clerk TO member"]).await?;
     }
-    let server = shop.survey(with(BlockKind::Server)).await?.finds(&[61501])?;
-    ensure!(server.survey.item.findings[0].text.ends_with("would also stop database `crm`"));
-    shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
+    let server = shop.assess(with(BlockKind::Server)).await?.finds(&[61501])?;
+    ensure!(server.assessment.item.findings[0].text.ends_with("would also stop database `crm`"));
+    shop.assess(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
 
     let mut other = shop.login("crm", Some("crm")).await?;
     other.query_drop("BEGIN; INSERT INTO t VALUES (1)").await?;
     let locks = [APP_LOCKED, "account lean@% locked", "account member@% locked"];
     let options = Options { quiet_ms: 100, ..Options::default() };
-    let attempt = shop.survey(options).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
+    let attempt = shop.assess(options).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
     let end = attempt.session().await?.binlog_end().await?;
     let (mut watch, _) = attempt.impose().await?;
     ensure!(attempt.session().await?.binlog_end().await? == end, "the locks have reached the binlog");
     other
         .query_drop("COMMIT; XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'; XA COMMIT 'x'")
         .await?;
-    ok(watch.verify(&attempt.migration, &attempt.survey.blocks).await)?;
+    ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
     attempt.lift().await?;
     ensure!(shop.source.text("SHOW CREATE USER old").await?.contains("ACCOUNT LOCK"));
 
     // A procedure runs with its definer's privileges.
     shop.run(&[&format!("CREATE PROCEDURE crm.sell() {INCREMENT}")]).await?;
-    let both = shop.survey(Options::default()).await?.finds(&[61501])?;
-    ensure!(both.survey.item.findings[0].text.contains("account crm@%"));
+    let both = shop.assess(Options::default()).await?.finds(&[61501])?;
+    ensure!(both.assessment.item.findings[0].text.contains("account crm@%"));
     other.disconnect().await?;
-    shop.survey(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
-    ensure!(shop.survey(only("ap")).await?.survey.item.findings.iter().any(|it| it.code == 61505));
+    shop.assess(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    ensure!(shop.assess(only("ap")).await?.assessment.item.findings.iter().any(|it| it.code == 61505));
     Ok(())
 }
 
 pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(shop: &Shop<'_>) -> Result<()> {
     shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
     let mut dba = shop.login("dba", None).await?;
-    let attempt = shop.survey(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    let attempt = shop.assess(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     attempt.impose().await?;
     attempt.lift().await?;
     dba.query_drop("USE shop").await?;
-    shop.survey(Options::default()).await?.finds(&[61502])?;
+    shop.assess(Options::default()).await?.finds(&[61502])?;
     fails(attempt.impose().await, 61502)?;
     attempt.lift().await?;
     let named = Options { accounts: vec!["dba".to_owned(), "app".to_owned()], ..Options::default() };
-    let attempt = shop.survey(named).await?.finds(&[])?;
+    let attempt = shop.assess(named).await?.finds(&[])?;
     attempt.impose().await?;
     ensure!(dba.ping().await.is_err());
     attempt.lift().await?;
 
     // DM and the application share an account.
     shop.run(&["GRANT ALL ON *.* TO app"]).await?;
-    shop.survey_as("app", Options::default(), true).await?.finds(&[61504])?;
+    shop.assess_as("app", Options::default(), true).await?.finds(&[61504])?;
     let application = shop.start_application("app", 1).await?;
-    shop.survey_as("app", Options::default(), true).await?.finds(&[61503])?;
-    let attempt = shop.survey_as("app", Options::default(), false).await?;
+    shop.assess_as("app", Options::default(), true).await?.finds(&[61503])?;
+    let attempt = shop.assess_as("app", Options::default(), false).await?;
     if shop.source.kind() == ServerKind::MySql {
         let attempt = attempt.finds(&[62600])?.plans(BlockKind::Server, &["read_only on"])?;
         attempt.impose().await?;
@@ -160,11 +160,11 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
     for kind in [BlockKind::Accounts, BlockKind::Server] {
         shop.add_lean().await?;
         let options = || Options { block: Some(kind), ..only("app") };
-        let first = shop.survey_as("lean", options(), true).await?.finds(&[60967, 61509])?;
+        let first = shop.assess_as("lean", options(), true).await?.finds(&[60967, 61509])?;
         let grants = first.commands();
         ensure!(grants[0] == format!("-- on 127.0.0.1:{}", shop.source.port()), "{grants:?}");
         shop.run(&grants).await?;
-        let attempt = shop.survey_as("lean", options(), true).await?.finds(&[])?;
+        let attempt = shop.assess_as("lean", options(), true).await?.finds(&[])?;
         let start = attempt.session().await?.binlog_end().await?.unwrap_or_default().position;
         attempt.impose().await?;
         attempt.admit_reverse().await?;

@@ -7,7 +7,7 @@ use dm_cutover::write_block::{self, Watch};
 use dm_cutover_machine::{Options, options::BlockKind};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{INCREMENT, Shop, ok, with};
+use crate::cutover_block::fixture::{INCREMENT, Shop, ok, with};
 
 fn naming(accounts: &str) -> Options {
     Options { accounts: accounts.split(',').map(str::to_owned).collect(), ..with(BlockKind::Accounts) }
@@ -15,13 +15,13 @@ fn naming(accounts: &str) -> Options {
 
 pub(crate) async fn the_operator_decides_whether_an_administrator_is_the_application(shop: &Shop<'_>) -> Result<()> {
     shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
-    shop.survey(with(BlockKind::Server)).await?.finds(&[61515])?;
-    let undecided = shop.survey(with(BlockKind::Accounts)).await?.finds(&[61515])?;
+    shop.assess(with(BlockKind::Server)).await?.finds(&[61515])?;
+    let undecided = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61515])?;
     let choices = undecided.commands().into_iter().filter_map(|it| it.split_once(" --accounts "));
     let choices: Vec<&str> = choices.map(|(_, names)| names.trim_matches('\'')).collect();
     ensure!(choices == ["app@%,dba@%", "app@%"], "{choices:?}");
     for (accounts, is_locked) in choices.into_iter().zip([true, false]) {
-        let attempt = shop.survey(naming(accounts)).await?.finds(&[])?;
+        let attempt = shop.assess(naming(accounts)).await?.finds(&[])?;
         attempt.impose().await?;
         ensure!(shop.login("dba", None).await.is_err() == is_locked);
         attempt.lift().await?;
@@ -37,29 +37,29 @@ pub(crate) async fn root_is_suspected_of_writes_that_no_session_explains(shop: &
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     };
-    let surveys = async {
-        let commands = shop.survey(options()).await?.finds(&[61516])?.commands().join("\n");
+    let assessments = async {
+        let commands = shop.assess(options()).await?.finds(&[61516])?.commands().join("\n");
         ensure!(commands.contains("root@127.0.0.1"), "{commands}");
-        shop.survey(naming("app")).await?.finds(&[])?;
+        shop.assess(naming("app")).await?.finds(&[])?;
         let _pooled = shop.login("app", None).await?;
-        shop.survey(options()).await?.finds(&[]).map(drop)
+        shop.assess(options()).await?.finds(&[]).map(drop)
     };
     tokio::select! {
         outcome = cron => outcome,
-        outcome = surveys => outcome,
+        outcome = assessments => outcome,
     }
 }
 
 pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<'_>) -> Result<()> {
-    let earlier = shop.survey(with(BlockKind::Accounts)).await?.finds(&[])?;
+    let earlier = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
     shop.run(&["CREATE USER old IDENTIFIED BY 'dm'", "GRANT ALL ON shop.* TO old"]).await?;
     let mut pooled = shop.login("old", Some("shop")).await?;
     shop.run(&["DROP USER old"]).await?;
     let kill = format!("-- on 127.0.0.1:{}\nKILL {};", shop.source.port(), pooled.id());
-    let refused = shop.survey(with(BlockKind::Accounts)).await?.finds(&[61502])?;
-    ensure!(refused.survey.item.findings[0].command == kill, "{:?}", refused.survey);
+    let refused = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61502])?;
+    ensure!(refused.assessment.item.findings[0].command == kill, "{:?}", refused.assessment);
 
-    let (migration, blocks) = (&earlier.migration, &earlier.survey.blocks);
+    let (migration, blocks) = (&earlier.migration, &earlier.assessment.blocks);
     let mut watch = ok(Watch::connect(migration).await)?;
     ok(write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
     ok(watch.mark(migration).await)?;

@@ -7,11 +7,11 @@ use dm_mysql::inspector::Inspector;
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{INCREMENT, Shop, fails, ok, sendable, with};
+use crate::cutover_block::fixture::{INCREMENT, Shop, fails, ok, sendable, with};
 
 pub(crate) async fn verification_needs_evidence(shop: &Shop<'_>) -> Result<()> {
-    let attempt = shop.survey(with(BlockKind::Accounts)).await?.finds(&[])?;
-    let (migration, blocks) = (&attempt.migration, &attempt.survey.blocks);
+    let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
+    let (migration, blocks) = (&attempt.migration, &attempt.assessment.blocks);
     let mut app = shop.login("app", None).await?;
     app.query_drop(format!("XA START 'x'; {INCREMENT}; XA END 'x'; XA PREPARE 'x'")).await?;
     fails(attempt.impose().await, 60541)?;
@@ -30,7 +30,7 @@ pub(crate) async fn verification_needs_evidence(shop: &Shop<'_>) -> Result<()> {
 }
 
 pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> {
-    let attempt = shop.survey(with(BlockKind::Accounts)).await?.finds(&[])?;
+    let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
     let (migration, (_, point)) = (&attempt.migration, attempt.impose().await?);
     // More than a page of events, in two files, as the reverse task writes them.
     let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;").repeat(150);
@@ -78,9 +78,9 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
     shop.run(&[&follow, "SET GLOBAL read_only = ON"]).await?;
     let blocks = || [Options::default(), with(BlockKind::Accounts), with(BlockKind::Server)];
     for options in blocks() {
-        shop.survey(options).await?.finds(&[61500, 60822])?;
+        shop.assess(options).await?.finds(&[61500, 60822])?;
     }
-    fails(shop.survey(with(BlockKind::External)).await?.finds(&[60822])?.impose().await, 60822)?;
+    fails(shop.assess(with(BlockKind::External)).await?.finds(&[60822])?.impose().await, 60822)?;
     if !is_mariadb {
         return Ok(());
     }
@@ -98,11 +98,11 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
     primary.execute(&[INCREMENT]).await?;
     shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 1).await?;
     for options in blocks() {
-        shop.survey(options).await?.finds(&[61500])?;
+        shop.assess(options).await?.finds(&[61500])?;
     }
-    let external = shop.survey(with(BlockKind::External)).await?.finds(&[])?;
+    let external = shop.assess(with(BlockKind::External)).await?.finds(&[])?;
     let (mut watch, _) = external.impose().await?;
     primary.execute(&[INCREMENT]).await?;
     shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 2).await?;
-    fails(ok(watch.verify(&external.migration, &external.survey.blocks).await), 60540)
+    fails(ok(watch.verify(&external.migration, &external.assessment.blocks).await), 60540)
 }

@@ -14,7 +14,7 @@ use dm_cutover_rules::rollback_plan::reverse_source_id;
 use dm_tests::{Server, ServerKind, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{Shop, item, migration, ok, run_in_shell};
+use crate::cutover_checklist::fixture::{Shop, item, migration, ok, run_in_shell};
 
 const APP: &str = "CREATE USER app IDENTIFIED BY 'old'";
 const DIFFERS: u32 = 61555;

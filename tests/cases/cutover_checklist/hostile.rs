@@ -11,7 +11,7 @@ use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, ServerOptions, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, migration, ok, review, run_in_shell};
+use crate::cutover_checklist::fixture::{Shop, migration, ok, review, run_in_shell};
 
 async fn resists(version: Version) -> Result<Server> {
     let server = Server::start(version, ServerOptions::default()).await?;

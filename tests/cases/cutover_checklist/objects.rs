@@ -8,7 +8,7 @@ use dm_cutover_machine::{checklist::Topic, plan::Role};
 use dm_tests::wait;
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{Shop, expect, item, obey, ok, review};
+use crate::cutover_checklist::fixture::{Shop, expect, item, obey, ok, review};
 
 /// The first view by name depends on the second, and on a function. The triggers must keep their order.
 const OBJECTS: [&str; 8] = [

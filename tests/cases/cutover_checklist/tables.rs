@@ -7,7 +7,7 @@ use dm_cutover_rules::rollback_plan::reverse_source_id;
 use dm_tests::ServerKind;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, expect, item, migration, obey, ok, review};
+use crate::cutover_checklist::fixture::{Shop, expect, item, migration, obey, ok, review};
 
 pub(crate) async fn what_a_table_has_lost_is_repaired(shop: &Shop<'_>) -> Result<()> {
     shop.expect(Topic::Schema, &[]).await?;

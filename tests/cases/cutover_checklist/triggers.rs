@@ -10,7 +10,7 @@ use dm_cutover_machine::{Options, checklist::Topic};
 use dm_tests::config_text;
 use tokio::sync::watch;
 
-use crate::fixture::{Shop, expect, item, ok, review};
+use crate::cutover_checklist::fixture::{Shop, expect, item, ok, review};
 
 const RULES: &str = "mysql-instances: [{source-id: s1, block-allow-list: b, route-rules: [r, parts]}]
 block-allow-list: {b: {do-dbs: [shop], ignore-tables: [{db-name: shop, tbl-name: excluded}]}}

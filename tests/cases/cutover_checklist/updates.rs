@@ -7,7 +7,7 @@ use dm_cutover::{
 };
 use dm_cutover_machine::checklist::Topic;
 
-use crate::fixture::{Shop, expect, item, migration, ok, review, update};
+use crate::cutover_checklist::fixture::{Shop, expect, item, migration, ok, review, update};
 
 /// Applies the plan as `dmctl prepare` does, and expects these changes and the findings with these codes.
 async fn prepare(migration: &Migration, adoption: Adoption, changes: &[&str], codes: &[u32]) -> Result<()> {

@@ -7,7 +7,7 @@ use dm_tests::{contents, server::Version, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{Fixture, LIMIT};
+use crate::dump::fixture::{Fixture, LIMIT};
 
 const MARIADB: Version = Version::MARIADB_10_11;
 

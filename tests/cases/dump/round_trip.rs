@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{config_text, contents, server::Version, wait, writer::Writer};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Fixture, LIMIT};
+use crate::dump::fixture::{Fixture, LIMIT};
 
 const TABLES: [&str; 5] = [
     "CREATE TABLE shop.`a.b/c` (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, f FLOAT, d DOUBLE, n DECIMAL(30,10), \

@@ -15,7 +15,7 @@ use dm_tests::{
     },
 };
 
-use crate::fixture::{Fixture, LIMIT};
+use crate::dump::fixture::{Fixture, LIMIT};
 
 fn open(address: &str) -> Result<Storage> {
     Ok(Storage::open(&Address::parse(address)?)?)

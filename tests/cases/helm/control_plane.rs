@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use dm_tests::{certificates::Authority, process::Process, wait};
 use serde_json::Value;
 
-use crate::shell::{Shell, output};
+use crate::helm::shell::{Shell, output};
 
 /// The address at which pods reach the test's databases.
 pub(crate) const HOST: &str = "10.42.0.1";

@@ -7,7 +7,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, certificates::Authority, confi
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
-use crate::{
+use crate::helm::{
     control_plane::{self, HOST, get, items, request, text},
     node::Node,
     shell::{Shell, ran_in_namespaces},
@@ -17,7 +17,7 @@ const UPGRADE: &str = "helm upgrade dm \"$CHART\" --reuse-values --set";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_is_restarted_and_scaled_under_writes() -> Result<()> {
-    if ran_in_namespaces("lifecycle::a_release_is_restarted_and_scaled_under_writes")? {
+    if ran_in_namespaces("helm::lifecycle::a_release_is_restarted_and_scaled_under_writes")? {
         return Ok(());
     }
     let shell = &Shell::new()?;
@@ -37,7 +37,7 @@ async fn a_release_is_restarted_and_scaled_under_writes() -> Result<()> {
 
 #[tokio::test]
 async fn a_single_master_runs_without_tls_and_cannot_be_scaled() -> Result<()> {
-    if ran_in_namespaces("lifecycle::a_single_master_runs_without_tls_and_cannot_be_scaled")? {
+    if ran_in_namespaces("helm::lifecycle::a_single_master_runs_without_tls_and_cannot_be_scaled")? {
         return Ok(());
     }
     let shell = &Shell::new()?;

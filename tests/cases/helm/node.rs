@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::{
+use crate::helm::{
     control_plane::{get, items, request, text},
     pod::Pod,
     shell::Shell,

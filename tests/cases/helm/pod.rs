@@ -11,7 +11,7 @@ use dm_tests::{
 };
 use serde_json::Value;
 
-use crate::{
+use crate::helm::{
     control_plane::{get, items, text},
     shell::{CASE, Shell, output},
 };

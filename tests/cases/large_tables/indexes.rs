@@ -15,7 +15,7 @@ use dm_tests::{
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::start;
+use crate::large_tables::start;
 
 const ALWAYS: &str = "loader: {defer-indexes: always}";
 const TWO_TABLES: [&str; 4] = [

@@ -10,7 +10,7 @@ async fn twenty_writers_share_two_readers() -> Result<()> {
     let table = "CREATE TABLE t (id INT PRIMARY KEY, v INT)";
     let source = [table, "INSERT INTO t SELECT seq, seq FROM seq_1_to_30000", "ANALYZE TABLE t"];
     let instance = "mydumper: {threads: 2, rows: 500}, loader: {pool-size: 20}";
-    let mut pair = crate::start(MariaDb, MariaDb, instance, &source).await?;
+    let mut pair = crate::large_tables::start(MariaDb, MariaDb, instance, &source).await?;
     pair.syncer = "worker-count: 2".to_owned();
     pair.on_target(&["CREATE DATABASE app COLLATE utf8mb4_bin", "USE app", table]).await?;
     let mut obstacle = pair.target.session().await?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::fixture::{Fixture, RECORDED};
+use crate::load::fixture::{Fixture, RECORDED};
 
 #[tokio::test]
 async fn errors_name_the_file_and_nothing_is_written() -> Result<()> {

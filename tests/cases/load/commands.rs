@@ -9,7 +9,7 @@ use dm_tests::{
     wait,
 };
 
-use crate::fixture::{Fixture, loader};
+use crate::load::fixture::{Fixture, loader};
 
 const OK: &str = "\"result\": true";
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, server::mysqldump};
 
-use crate::{fixture::Fixture, generated};
+use crate::load::{fixture::Fixture, generated};
 
 const MYSQLDUMP: [&str; 8] = [
     "--databases",

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::fixture::Fixture;
+use crate::load::fixture::Fixture;
 
 const KEYLESS_INSERT: &str = "INSERT INTO shop.`no key.x` VALUES (1, 'x')";
 

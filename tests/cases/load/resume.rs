@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{subtask::LIMIT, wait};
 
-use crate::fixture::{Fixture, loader};
+use crate::load::fixture::{Fixture, loader};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() -> Result<()> {

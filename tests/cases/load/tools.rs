@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Version, server::s3::S3Server};
 
-use crate::fixture::{Fixture, RECORDED, loader};
+use crate::load::fixture::{Fixture, RECORDED, loader};
 
 /// Only the dump has the definitions with which the first of these changes can be decoded.
 async fn change_source(fixture: &Fixture) -> Result<()> {

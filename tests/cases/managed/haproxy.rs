@@ -12,7 +12,7 @@ use mysql_async::{Conn, OptsBuilder};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::fixture::LIMIT;
+use crate::managed::fixture::LIMIT;
 
 pub(crate) struct HaProxy {
     pub(crate) port: u16,

@@ -9,7 +9,7 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::managed::{
     fixture::{CREATE_SOURCE, LIMIT, Shop, prepare_source, prepare_target},
     haproxy::HaProxy,
     imitation::imitate,

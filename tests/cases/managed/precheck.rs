@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_model::Provider;
 use dm_tests::{Server, ServerKind, ServerOptions};
 
-use crate::{
+use crate::managed::{
     fixture::{CREATE_SOURCE, Shop, prepare_source, prepare_target},
     imitation::imitate,
 };

@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_tests::Server;
 use dm_tests::config_text;
 
-use crate::environment::Stream;
+use crate::matrix::environment::Stream;
 
 /// The texts of source.yaml and task.yaml.
 #[derive(Debug, Default, Clone)]

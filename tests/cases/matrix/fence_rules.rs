@@ -13,7 +13,7 @@ use dm_tests::{
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::{
+use crate::matrix::{
     config::{self, Texts},
     environment::{self, Servers, Stream},
     worker_process::Life,

@@ -13,7 +13,7 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
-use crate::cell::Scenario;
+use crate::matrix::cell::Scenario;
 
 /// The initial pause between two transactions of a client.
 const PACE: Duration = Duration::from_millis(4);

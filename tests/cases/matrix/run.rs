@@ -15,7 +15,7 @@ use dm_tests::{
 use nix::sys::signal::Signal;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{
+use crate::matrix::{
     cell::{Action, Cell, Scenario, Trap},
     config::{self, Texts},
     environment::{self, Stream},

@@ -10,7 +10,7 @@ use dm_tests::{
 };
 use nix::sys::signal::Signal;
 
-use crate::cell::{Action, Trap};
+use crate::matrix::cell::{Action, Trap};
 
 /// How long it may take until a fail point is reached on a busy machine.
 const HIT_LIMIT: Duration = Duration::from_secs(40);
@@ -53,7 +53,7 @@ impl Life {
             ("DM_FAIL_POINT".to_owned(), armed.join(",")),
             ("DM_FAIL_POINT_LOG".to_owned(), marks.display().to_string()),
         ];
-        let process = Process::start(cluster.folder(), name, env!("CARGO_BIN_EXE_dm-faulty"), &args, &env)?;
+        let process = Process::start(cluster.folder(), name, "dm-faulty", &args, &env)?;
         Ok(Self { process, traps, marks, n_hit: 0, is_frozen: false, was_frozen: false })
     }
 

@@ -7,7 +7,7 @@ use dm_tests::{process::Process, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Run, Shop};
+use crate::migrate::fixture::{LIMIT, Run, Shop};
 
 pub(crate) const LINE: &str = "SRC/shop DST";
 

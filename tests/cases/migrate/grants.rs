@@ -6,7 +6,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Run, Shop};
+use crate::migrate::fixture::{LIMIT, Run, Shop};
 
 /// Runs the statements of the output, each on the server whose heading precedes it.
 pub(crate) async fn run_printed(shop: &Shop, output: &str) -> Result<()> {

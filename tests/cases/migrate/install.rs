@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::process::binary;
 use tokio::{process::Command, time::timeout};
 
-use crate::fixture::LIMIT;
+use crate::migrate::fixture::LIMIT;
 
 /// Runs in namespaces of its own, which free the default ports and end the processes.
 const SCRIPT: &str = r#"

@@ -11,7 +11,7 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::fixture::{LIMIT, Shop, two_free_ports};
+use crate::migrate::fixture::{LIMIT, Shop, two_free_ports};
 
 const LINE: &str = "SRC/shop DST";
 const MARK: &str = "UPDATE shop.users SET name = 'marked'";

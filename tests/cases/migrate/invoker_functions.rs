@@ -7,7 +7,7 @@ use dm_mysql::inspector::Inspector;
 use dm_tests::{MariaDb, Server};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{fixture::Shop, grants::run_printed};
+use crate::migrate::{fixture::Shop, grants::run_printed};
 
 const ATTACK: [&str; 3] = [
     "CREATE TABLE shop.loot (hash TEXT)",

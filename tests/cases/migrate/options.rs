@@ -9,7 +9,7 @@ use dm_tests::{
 };
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Shop};
+use crate::migrate::fixture::{LIMIT, Shop};
 
 async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Result<()> {
     let shop = Shop::start_with(ServerKind::MySql, target, ServerOptions::default()).await?;

@@ -11,7 +11,7 @@ use dm_tests::{gate::Gate, process::binary, wait};
 use nix::sys::signal::Signal;
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
-use crate::fixture::{LIMIT, Shop, proc_file};
+use crate::migrate::fixture::{LIMIT, Shop, proc_file};
 
 async fn set_password(shop: &Shop, password: &str) -> Result<()> {
     let grant = format!("GRANT ALL ON *.* TO app IDENTIFIED BY '{password}'");

@@ -18,7 +18,7 @@ use dm_tests::{
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Run, Shop};
+use crate::migrate::fixture::{LIMIT, Run, Shop};
 
 /// The arguments of the printed command that contains `part`, for a proxy on `port`.
 fn printed_command(run: &Run, part: &str, port: u16) -> Result<Vec<String>> {

@@ -7,7 +7,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, server::replica, wait};
 use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Shop};
+use crate::migrate::fixture::{LIMIT, Shop};
 
 /// Also returns the arguments of `dmctl migrate`.
 async fn start(kind: ServerKind) -> Result<(Shop, Server, String)> {

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, process::free_port};
 
-use crate::fixture::Shop;
+use crate::migrate::fixture::Shop;
 
 #[tokio::test]
 async fn bad_input_writes_nothing() -> Result<()> {

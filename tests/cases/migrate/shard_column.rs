@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{MariaDb, ServerKind, ServerOptions, Version, wait};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{LIMIT, Shop};
+use crate::migrate::fixture::{LIMIT, Shop};
 
 const TABLES: &str = "CREATE TABLE users (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE, n INT);\
     CREATE TABLE orders (id INT PRIMARY KEY, u INT, v INT, \

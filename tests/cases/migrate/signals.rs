@@ -6,7 +6,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::{
+use crate::migrate::{
     cutover::{LINE, is_blocked, stalls_in_the_outage},
     fixture::{LIMIT, Run, Shop, proc_file},
 };

@@ -8,7 +8,7 @@ use dm_model::error::Coded;
 use dm_mysql::{Connector, Purpose};
 use dm_tests::certificates::Authority;
 
-use crate::{
+use crate::passwords::{
     fixture::{LIMIT, Shop},
     token_gateway::TokenGateway,
 };

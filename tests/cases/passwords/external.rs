@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::{
+use crate::passwords::{
     fixture::{LIMIT, Shop, prints, start_task},
     token_gateway::TokenGateway,
 };

@@ -6,7 +6,7 @@ use dm_tests::{
     server::s3::{S3Server, SECRET_KEY},
 };
 
-use crate::fixture::{Shop, prints, start_task};
+use crate::passwords::fixture::{Shop, prints, start_task};
 
 #[tokio::test]
 async fn encrypted_s3_keys_work_and_are_never_stored_in_plain_text() -> Result<()> {

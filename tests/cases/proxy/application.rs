@@ -13,7 +13,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::fixture::{PASSWORD, SOON};
+use crate::proxy::fixture::{PASSWORD, SOON};
 
 /// Each client's time between two rounds, which leaves CPU time for replication.
 const PACE: Duration = Duration::from_millis(100);

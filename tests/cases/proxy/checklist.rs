@@ -5,7 +5,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, certificates::Authority, confi
 use mysql_async::{Conn, SslOpts, prelude::Queryable};
 use serde_json::Value;
 
-use crate::fixture::{PASSWORD, Shop, connect, is_on};
+use crate::proxy::fixture::{PASSWORD, Shop, connect, is_on};
 
 /// The findings about proxies, of the checklist and then of the cutover.
 fn findings(report: &Value) -> Vec<&Value> {

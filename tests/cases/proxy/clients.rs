@@ -13,7 +13,7 @@ use dm_tests::{
 };
 use tokio::process::Command;
 
-use crate::fixture::{PASSWORD, SOON, Shop};
+use crate::proxy::fixture::{PASSWORD, SOON, Shop};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
 const NAMES: [&str; 7] = ["jdbc", "mysql2", "pymysql", "pdo", "go", "mysql", "sysbench"];

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, proxy::Proxy};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{
+use crate::proxy::{
     application::Application,
     fixture::{PASSWORD, Shop, connect, is_on},
 };

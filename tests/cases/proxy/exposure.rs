@@ -12,7 +12,7 @@ use dm_tests::{
 use mysql_async::{Conn, SslOpts, prelude::Queryable};
 use tokio::{net::TcpStream, process::Command};
 
-use crate::fixture::{PASSWORD, Shop, connect};
+use crate::proxy::fixture::{PASSWORD, Shop, connect};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()> {

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::{
+use crate::proxy::{
     application::Application,
     fixture::{SOON, Shop, connect, is_on},
 };

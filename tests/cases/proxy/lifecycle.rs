@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 use tokio::net::TcpStream;
 
-use crate::{
+use crate::proxy::{
     application::Application,
     fixture::{SOON, Shop, connect, is_on},
 };

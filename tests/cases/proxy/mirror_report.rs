@@ -5,7 +5,7 @@ use dm_tests::{proxy::start_mirror, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use serde_json::Value;
 
-use crate::fixture::{SOON, Shop, connect};
+use crate::proxy::fixture::{SOON, Shop, connect};
 
 const N_INDEXES: usize = 10;
 const N_ROWS: usize = 5_000;

@@ -8,7 +8,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, proxy::Proxy, wait};
 use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 
-use crate::fixture::{SOON, Shop, connect, is_on};
+use crate::proxy::fixture::{SOON, Shop, connect, is_on};
 
 fn kill_master(shop: &mut Shop) -> Result<String> {
     let name = shop.cluster.master_names().remove(0);

@@ -5,7 +5,7 @@ use dm_tests::proxy::Proxy;
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 
-use crate::fixture::{Shop, connect};
+use crate::proxy::fixture::{Shop, connect};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prepared_statements_are_checked_with_their_parameters_and_settings() -> Result<()> {

@@ -1,16 +1,10 @@
 //! Forwarding, holding and moving (`dm-proxy-sessions`). Nothing replicates, so a row shows which server wrote it.
 
-#[path = "handle/features.rs"]
 mod features;
-#[path = "handle/fixture.rs"]
 mod fixture;
-#[path = "handle/holds.rs"]
 mod holds;
-#[path = "handle/load.rs"]
 mod load;
-#[path = "handle/mirror.rs"]
 mod mirror;
-#[path = "handle/standbys.rs"]
 mod standbys;
 
 use anyhow::Result;

@@ -1,8 +1,6 @@
 //! The proxy's logins on real servers. A session is moved directly after its login.
 
-#[path = "login/front.rs"]
 pub(crate) mod front;
-#[path = "login/hostile.rs"]
 mod hostile;
 
 use anyhow::Result;

@@ -1,12 +1,8 @@
 //! A session keeps its state, whenever it is captured or moved (`dm-proxy-protocol` on real servers).
 
-#[path = "state/capabilities.rs"]
 mod capabilities;
-#[path = "state/client.rs"]
 mod client;
-#[path = "state/moves.rs"]
 mod moves;
-#[path = "state/stories.rs"]
 mod stories;
 
 use anyhow::Result;

@@ -4,7 +4,7 @@ use std::{fs::File, time::SystemTime};
 
 use anyhow::{Result, ensure};
 
-use crate::fixture::{ENABLED, Fixture};
+use crate::relay::fixture::{ENABLED, Fixture};
 
 #[tokio::test]
 async fn running_tasks_share_one_connection_while_it_is_written() -> Result<()> {

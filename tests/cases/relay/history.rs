@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{Server, ServerKind, ServerOptions};
 
-use crate::fixture::{ENABLED, Fixture};
+use crate::relay::fixture::{ENABLED, Fixture};
 
 /// A running task, and a relay log with two files and over 40 transactions.
 async fn with_history() -> Result<Fixture> {

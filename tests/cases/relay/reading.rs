@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{ENABLED, Fixture};
+use crate::relay::fixture::{ENABLED, Fixture};
 
 async fn outlives_the_binlog(source: Version, gtid: bool) -> Result<()> {
     let mut it = Fixture::new(source, 1).await?;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::ServerKind;
 
-use crate::fixture::{ENABLED, Fixture};
+use crate::relay::fixture::{ENABLED, Fixture};
 
 const SAME_INDEX: [&str; 2] = ["--log-bin=another", "--log-bin-index=mysql-bin.index"];
 

@@ -9,7 +9,7 @@ use dm_tests::{
     server::{replica, s3::S3Server, source_proxy::Middleman},
 };
 
-use crate::fixture::{ENABLED, Fixture};
+use crate::relay::fixture::{ENABLED, Fixture};
 
 fn stored_in(address: impl std::fmt::Display) -> String {
     format!("{ENABLED}relay-dir: '{address}'\n")

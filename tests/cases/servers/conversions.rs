@@ -8,7 +8,7 @@ use dm_tests::{Pair, Version, contents};
 use dm_translate::{Subject, Translator};
 use mysql_async::prelude::Queryable;
 
-use crate::translation::translator;
+use crate::servers::translation::translator;
 
 /// Each line has a type and some of its values.
 const TYPES: &str = include_str!("conversions.txt");
@@ -69,12 +69,12 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
     let pair = Pair::start(Version::MYSQL_9_7, Version::TIDB, false).await?;
-    let (translator, mut lanes) = (translator(&pair).await?, tokio::task::JoinSet::new());
+    let (translator, mut runners) = (translator(&pair).await?, tokio::task::JoinSet::new());
     let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
     for (number, (from, values)) in types().enumerate() {
         let (translator, mut conns) =
             (translator.clone(), [pair.source.session().await?, pair.target.session().await?]);
-        lanes.spawn(async move {
+        runners.spawn(async move {
             let create = format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
             let before = parse_create(&create, SqlMode::default())?.2;
             let rows: Vec<String> = values.split('|').enumerate().map(|(id, it)| format!("({id}, {it})")).collect();
@@ -105,7 +105,7 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
             anyhow::Ok(results)
         });
     }
-    let results = lanes.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    let results = runners.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
     let refused: Vec<String> = results.iter().flatten().cloned().collect();
     println!("{} offered ALTERs were executed", results.len());
     ensure!(refused.is_empty() && results.len() > 50, "{}", refused.join("\n"));

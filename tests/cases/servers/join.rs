@@ -15,7 +15,7 @@ use dm_translate::{Product, Subject, Translator};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::translation::recording::recorded_servers;
+use crate::servers::translation::recording::recorded_servers;
 
 /// Types that are similar, whether they have a join or not. Each has a value at its limit.
 const FAMILIES: &[&[(&str, &str)]] = &[

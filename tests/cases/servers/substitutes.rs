@@ -9,7 +9,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use dm_translate::Collations;
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::translation::recording::recorded_servers;
+use crate::servers::translation::recording::recorded_servers;
 
 /// Latin, Greek and Cyrillic letters, and the pairs of letters that languages treat as one.
 fn texts() -> Vec<String> {

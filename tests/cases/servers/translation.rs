@@ -2,13 +2,9 @@
 //!
 //! `DM_PAIRS=all` runs every pair of versions, `DM_PAIRS=mysql-8.0:tidb,…` some. `DM_RECORD=1` writes TiDB's verdicts.
 
-#[path = "translation/forms.rs"]
 mod forms;
-#[path = "translation/offers.rs"]
 mod offers;
-#[path = "translation/recording.rs"]
 pub(crate) mod recording;
-#[path = "translation/together.rs"]
 mod together;
 
 use std::{collections::BTreeMap, path::Path};

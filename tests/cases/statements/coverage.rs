@@ -10,7 +10,7 @@ use dm_statement_check::Request;
 use dm_workload::LogReader;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, expect, log, request};
+use crate::statements::fixture::{Shop, expect, log, request};
 
 const RESET: &str = "TRUNCATE performance_schema.events_statements_summary_by_digest";
 const READER: &str = "CREATE USER reader IDENTIFIED BY 'dm'; GRANT SELECT ON shop.* TO reader; \

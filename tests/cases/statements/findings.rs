@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, expect};
+use crate::statements::fixture::{Shop, expect};
 
 pub(crate) async fn of_every_pair(shop: &Shop) -> Result<()> {
     a_binary_collation_finds_fewer_rows(shop).await?;

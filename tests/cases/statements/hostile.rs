@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, expect};
+use crate::statements::fixture::{Shop, expect};
 
 const ATTACKS: [&str; 24] = [
     "DELETE FROM users",

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Shop, expect};
+use crate::statements::fixture::{Shop, expect};
 
 const HARMLESS: [&str; 18] = [
     "SELECT NOW(6), id FROM users",

@@ -6,10 +6,8 @@ use dm_tests::{ServerKind, cluster::Options, gate::Gate, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use super::{
-    ask::{metrics, number, sample},
-    fixture::{Bench, SOON},
-};
+use super::ask::{metrics, number, sample};
+use crate::cluster::fixture::{Bench, SOON};
 
 async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };

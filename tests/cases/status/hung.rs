@@ -5,10 +5,8 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{
-    ask::{in_time, metrics_in_time, number},
-    fixture::{Bench, SOON},
-};
+use super::ask::{in_time, metrics_in_time, number};
+use crate::cluster::fixture::{Bench, SOON};
 
 async fn start() -> Result<Bench> {
     let options = Options { n_masters: 3, n_workers: 1, ..Options::default() };

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::Bench;
+use crate::sync::fixture::Bench;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> {

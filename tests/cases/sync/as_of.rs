@@ -7,7 +7,7 @@ use dm_mysql::{Connector, Purpose};
 use dm_store::fence::{FenceTarget, current_table_def, current_table_def::TableDefOutcome};
 use dm_subtask::assignment::{Operator, OperatorKind};
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, end_of_log},
     on_pairs,
 };

@@ -8,7 +8,7 @@ use dm_tests::{Version, subtask::LIMIT, wait};
 use dm_validation::record::TableStatus;
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     table_copy::{command, script, until_number, until_reason, while_writing},
 };

@@ -8,7 +8,7 @@ use dm_tests::{ServerKind, ServerOptions, Version, gate::Gate, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const SCHEMA: &str = "CREATE DATABASE app DEFAULT CHARSET utf8mb4 COLLATE utf8mb4_general_ci";

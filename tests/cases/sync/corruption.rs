@@ -11,7 +11,7 @@ use dm_tests::{
     wait,
 };
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const TABLES: [&str; 3] = [
     "CREATE DATABASE app",
@@ -20,7 +20,7 @@ const TABLES: [&str; 3] = [
 ];
 
 /// A running task with both tables. A proxy between source and worker can damage events.
-async fn behind_a_middleman(bench: &mut Bench) -> Result<(Middleman, crate::fixture::Run)> {
+async fn behind_a_middleman(bench: &mut Bench) -> Result<(Middleman, crate::sync::fixture::Run)> {
     let middleman = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(middleman.port());
     let run = bench.begin().await?;

@@ -15,7 +15,7 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
 };

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;

@@ -9,7 +9,7 @@ pub(crate) use dm_tests::server::replica::{caught_up, promote};
 use dm_tests::{Server, ServerKind, ServerOptions, server::source_proxy::Middleman, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, on_pairs, suspended::command};
+use crate::sync::{fixture::Bench, on_pairs, suspended::command};
 
 const TABLES: [&str; 3] =
     ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.bag (a INT, b INT)"];

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ServerKind, ServerOptions, server::source_proxy::Middleman, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     failover::{caught_up, lenient_replica_of, promote, replica_of, write_as},
     fixture::Bench,
     on_pairs,

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::Version;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::Bench;
+use crate::sync::fixture::Bench;
 
 const HIT: &str = "; INSERT INTO canary.hit VALUES (1);COMMIT; -- ";
 

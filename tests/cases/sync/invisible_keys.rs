@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
     const HIDE: &str = "SET GLOBAL show_gipk_in_create_table_and_information_schema = OFF";

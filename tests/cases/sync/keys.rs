@@ -7,7 +7,7 @@ use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
 };

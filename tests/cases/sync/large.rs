@@ -16,7 +16,7 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::{self, Bench, Run},
     on_pairs,
 };

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_subtask::status::UnitView;
 use dm_tests::{ServerKind, ServerOptions, large_binlog, wait};
 
-use crate::fixture::{Bench, Run};
+use crate::sync::fixture::{Bench, Run};
 
 async fn a_task_resumes_at_the_end_of_a_large_file(kind: ServerKind) -> Result<()> {
     let mut bench = Bench::start_with(kind, ServerOptions::default(), ServerKind::MariaDb).await?;

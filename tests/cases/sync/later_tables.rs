@@ -5,7 +5,7 @@ use dm_model::TableName;
 use dm_subtask::assignment::{Operator, OperatorKind, TableAction};
 use dm_tests::contents;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 /// How the old table ends, and how the new one begins. `{s}` is the old one's schema.
 const ENDS: [&str; 3] =

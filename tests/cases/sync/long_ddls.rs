@@ -17,7 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
+use crate::sync::{
     failover::{caught_up, promote, replica_of},
     fixture::{Bench, Run},
     on_pairs,
@@ -318,7 +318,7 @@ async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Benc
     let run = bench.begin().await?;
     script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v VARCHAR(9)) CHARSET ascii").await?;
     bench.settle(&run).await?;
-    crate::suspended::command(&run, "a", TableAction::Suspend).await?;
+    crate::sync::suspended::command(&run, "a", TableAction::Suspend).await?;
     script(
         &bench,
         "ALTER TABLE a CONVERT TO CHARACTER SET DEFAULT; INSERT INTO a VALUES (_utf8mb4 X'C3A4'); \
@@ -326,7 +326,7 @@ async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Benc
     )
     .await?;
     until_rows(&bench.target, "app.other", 1).await?;
-    crate::suspended::command(&run, "a", TableAction::Resume).await?;
+    crate::sync::suspended::command(&run, "a", TableAction::Resume).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.a WHERE HEX(v) = 'C3A4'").await? == 1);
     run.drain().await
@@ -510,7 +510,7 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
                 tokio::time::sleep(Duration::from_millis(1100)).await;
                 bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
             }
-            WorkaroundKind::Copy => crate::suspended::command(&run, "t_a", TableAction::Copy).await?,
+            WorkaroundKind::Copy => crate::sync::suspended::command(&run, "t_a", TableAction::Copy).await?,
         }
         script(&bench, &format!("INSERT INTO t_a VALUES ({later}, 0)")).await?;
         let row = format!("app.t WHERE id = {later}");
@@ -683,7 +683,7 @@ async fn a_lock_that_waits_for_a_swapped_parent_says_so(mut bench: Bench) -> Res
         |view| matches!(&view.detached[..], [it] if it.state == DetachedState::NeedsCopy),
     )
     .await?;
-    crate::suspended::command(&run, "t_b", TableAction::Copy).await?;
+    crate::sync::suspended::command(&run, "t_b", TableAction::Copy).await?;
     bench.settle(&run).await?;
     until_rows(&bench.target, "app.t, app.p", 2).await?;
     run.drain().await
@@ -703,10 +703,10 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
     script(&bench, &["p", "b", "c", "other"].map(create).join("; ")).await?;
     for (n, (detached, first, second)) in (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))]) {
         bench.settle(&run).await?;
-        crate::suspended::command(&run, detached, TableAction::Suspend).await?;
+        crate::sync::suspended::command(&run, detached, TableAction::Suspend).await?;
         script(&bench, &format!("{first}; {second}; INSERT INTO other VALUES ({n})")).await?;
         until_rows(&bench.target, "app.other", n).await?;
-        crate::suspended::command(&run, detached, TableAction::Resume).await?;
+        crate::sync::suspended::command(&run, detached, TableAction::Resume).await?;
     }
     // The first shard is two keys ahead when the second one begins, and the parent is renamed before the lock decides.
     let keys = |shard| {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{Server, ServerKind, ServerOptions};
 
-use crate::fixture::Bench;
+use crate::sync::fixture::Bench;
 
 const IGNORING: &str = "--lower-case-table-names=1";
 

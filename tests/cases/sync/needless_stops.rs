@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Version, contents};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 async fn spirit_keeps_the_old_table(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;

@@ -8,7 +8,7 @@ use dm_subtask::{
 use dm_tests::Server;
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::Bench,
     on_pairs,
     table_copy::{command, script, until_reason, while_writing},

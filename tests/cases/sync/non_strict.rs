@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::ServerKind;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 /// The statements of a session without strict mode. `@` is replaced by a number for the keys.
 const ROWS: [&str; 5] = [

@@ -7,7 +7,7 @@ use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Server, ServerKind, Version, contents, subtask::LIMIT};
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
 };

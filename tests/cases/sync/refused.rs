@@ -6,7 +6,7 @@ use dm_mysql::redact::{self, Sent, shape::shape};
 use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const TABLES: [&str; 6] = [
     "CREATE DATABASE app",

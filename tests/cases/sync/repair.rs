@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_subtask::assignment::TableAction;
 use dm_tests::{Server, ServerKind, wait::until};
 
-use crate::{
+use crate::sync::{
     fixture::Bench,
     on_pairs,
     shard_group::Group,
@@ -104,7 +104,7 @@ async fn a_foreign_key_needs_a_copy(bench: Bench) -> Result<()> {
         "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); ALTER TABLE t ADD u UUID DEFAULT UUID()";
     script(&bench.source, &format!("{CREATE}; {ddls}")).await?;
     bench.settle_same(&run, &["app"]).await?;
-    ensure!(crate::auto_copy::translations(&run).contains("`t`: the automatic copy is complete"));
+    ensure!(crate::sync::auto_copy::translations(&run).contains("`t`: the automatic copy is complete"));
     run.drain().await
 }
 

@@ -13,7 +13,7 @@ use dm_tests::{
 use mysql_async::{Conn, prelude::Queryable};
 use rand::Rng;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const TABLES: [&str; 4] = [
     "CREATE DATABASE app",

@@ -12,7 +12,7 @@ use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const N_TARGETS: usize = 6;
 const N_ROUNDS: usize = 4;
@@ -148,7 +148,7 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
         // The copy stands for another tool, and an incremental task begins in the past.
         bench.on_target(&["DROP DATABASE dm_meta"]).await?;
         bench.mode = "incremental";
-        bench.instance += &crate::later_tables::meta(bench).await?;
+        bench.instance += &crate::sync::later_tables::meta(bench).await?;
     }
     round(bench, targets, dice, false).await?;
     let mut run = bench.begin().await?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 async fn rows_go_where_the_rules_say(mut bench: Bench) -> Result<()> {
     bench.instance = "block-allow-list: ba, route-rules: [orders, users, keep], filter-rules: [f]".to_owned();

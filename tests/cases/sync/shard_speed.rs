@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, subtask::LIMIT};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::shard_group::Group;
+use crate::sync::shard_group::Group;
 
 const ROUND: Duration = Duration::from_millis(100);
 /// Of the waiting shard in a round. Each other shard gets one row.

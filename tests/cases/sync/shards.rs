@@ -5,7 +5,7 @@ use dm_subtask::status::DetachedState;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, online_ddl::run_pt_osc, shard_group::Group};
+use crate::sync::{fixture::Bench, online_ddl::run_pt_osc, shard_group::Group};
 
 const ALTERS: [&str; 7] = [
     "ALTER TABLE orders_# ADD c INT NOT NULL DEFAULT 5; UPDATE orders_# SET c = id",

@@ -5,7 +5,7 @@ use dm_model::error::Retry;
 use dm_tests::{ServerKind, ServerOptions, pair::BeginsAt};
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 async fn a_start_time_is_used_once(mut bench: Bench) -> Result<()> {
     let table = ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"];

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::ServerKind;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const OBJECTS: &[&str] = &[
     "SET GLOBAL log_bin_trust_function_creators = 1",

@@ -6,7 +6,7 @@ use dm_subtask::{assignment::TableAction, status::DetachedState};
 use dm_tests::{subtask::LIMIT, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
     waiting::reader,

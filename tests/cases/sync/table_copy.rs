@@ -1,6 +1,5 @@
 //! Single tables that are copied while their task runs.
 
-#[path = "table_copy/rounds.rs"]
 mod rounds;
 
 use std::{
@@ -18,7 +17,7 @@ use dm_subtask::assignment::{
 use dm_tests::{Server, ServerKind, pair::end_of_log, subtask::LIMIT, wait};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
     shard_group::Group,

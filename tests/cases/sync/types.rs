@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::ServerKind;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const BOTH: &str = "CREATE TABLE app.types (id INT PRIMARY KEY, \
     i8 TINYINT, u8 TINYINT UNSIGNED, i16 SMALLINT, u16 SMALLINT UNSIGNED, i24 MEDIUMINT, u24 MEDIUMINT UNSIGNED, \

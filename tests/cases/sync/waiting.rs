@@ -10,7 +10,7 @@ use dm_mysql::schema;
 use dm_tests::wait;
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use dm_subtask::assignment::{Operator, OperatorKind};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 /// How each table is created, and how it is changed.
 const FORMS: [(&str, &str); 24] = [

@@ -10,7 +10,7 @@ use dm_tests::{Pair, ServerKind, ServerOptions, wait};
 use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, on_pairs};
+use crate::sync::{fixture::Bench, on_pairs};
 
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
 const ROWS: &str = "SELECT COUNT(*) FROM app.t";

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::ServerKind::MariaDb;
 
-use crate::fixture::Shop;
+use crate::terminal::fixture::Shop;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_answer_without_json() -> Result<()> {

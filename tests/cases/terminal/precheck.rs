@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::ServerKind;
 
-use crate::fixture::Shop;
+use crate::terminal::fixture::Shop;
 
 async fn notices_and_fixes(source: ServerKind) -> Result<()> {
     let shop = Shop::start(source, ServerKind::MariaDb).await?;

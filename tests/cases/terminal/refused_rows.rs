@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 
-use crate::fixture::Shop;
+use crate::terminal::fixture::Shop;
 
 const SECRET: &str = "s3cret";
 

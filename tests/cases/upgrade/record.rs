@@ -12,7 +12,7 @@ use std::{env, path::Path};
 use anyhow::{Result, ensure};
 use dm_tests::server::mysqldump;
 
-use crate::{
+use crate::upgrade::{
     releases,
     site::{Site, isolated},
 };

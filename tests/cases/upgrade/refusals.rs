@@ -10,7 +10,7 @@ use dm_tests::{
     config_text,
 };
 
-use crate::{
+use crate::upgrade::{
     releases,
     site::{isolated, release},
 };

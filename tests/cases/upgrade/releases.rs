@@ -9,7 +9,7 @@ use dm_store::fence::{ensure_meta_tables, meta_version::META_VERSION};
 use dm_tests::{contents, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::site::{LIMIT, Site, isolated, release};
+use crate::upgrade::site::{LIMIT, Site, isolated, release};
 
 /// Each release with the checksum that `make freeze-formats` has printed. Entries are only added.
 const RELEASES: [(&str, &str); 1] = [("0.1.0", "511602d515f31b10f21791d8171858241febd22633de764146d066b07119de80")];

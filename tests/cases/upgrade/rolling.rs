@@ -15,7 +15,7 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable;
 
-use crate::site::{LIMIT, servers};
+use crate::upgrade::site::{LIMIT, servers};
 
 /// `events` has no key, so a transaction that is applied twice leaves a second row.
 const TABLES: [&str; 5] = [

@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_tests::{Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{expect, pair, script, start};
+use crate::validation::fixture::{expect, pair, script, start};
 
 async fn running(settings: &str) -> Result<(Pair, ValidatedTask)> {
     let pair = pair(Version::MARIADB_10_11, Version::MARIADB_10_11, settings).await?;

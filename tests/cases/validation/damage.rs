@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Version, writer::Writer};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{expect, pair, script, start};
+use crate::validation::fixture::{expect, pair, script, start};
 
 /// A column type, the source's value, and the damaged value.
 pub(crate) type Damage = (&'static str, &'static str, &'static str);

@@ -12,7 +12,7 @@ use dm_tests::{
 };
 use rand::{SeedableRng, rngs::StdRng};
 
-use crate::{
+use crate::validation::{
     fixture::{expect, pair, script, start},
     workload::{self, DDLS, ROUTES, TABLES},
 };

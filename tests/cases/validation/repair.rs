@@ -5,7 +5,7 @@ use dm_tests::{Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wai
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 
-use crate::{
+use crate::validation::{
     damage::{COMMON, Damage, GEOMETRY, MARIADB, VECTOR},
     fixture::{pair, script, start},
 };

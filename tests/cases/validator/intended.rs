@@ -5,7 +5,7 @@ use dm_store::validation::Selection;
 use dm_tests::Version;
 use dm_validation::record::DifferenceState;
 
-use crate::fixture::{FULL, Records, pair, script};
+use crate::validator::fixture::{FULL, Records, pair, script};
 
 const RULES: &str = "
 routes:

@@ -9,7 +9,7 @@ use dm_tests::{ServerKind, Version, server::delay_proxy::DelayProxy};
 use dm_validation::record::{Budget, Verdict};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Records, mariadb_pair, pair, script};
+use crate::validator::fixture::{Records, mariadb_pair, pair, script};
 
 #[tokio::test]
 async fn small_tables_share_round_trips_and_hide_no_damage() -> Result<()> {

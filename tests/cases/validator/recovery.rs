@@ -7,7 +7,7 @@ use dm_tests::{Server, ServerKind, ServerOptions};
 use dm_validation::record::Status;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{FULL, Records, mariadb_pair, script, while_writing};
+use crate::validator::fixture::{FULL, Records, mariadb_pair, script, while_writing};
 
 #[tokio::test]
 async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge() -> Result<()> {

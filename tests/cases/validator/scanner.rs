@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_mysql::inspector::{Inspector, Scanner};
 
-use crate::fixture::{Records, mariadb_pair};
+use crate::validator::fixture::{Records, mariadb_pair};
 
 #[tokio::test]
 async fn a_result_is_complete_or_an_error() -> Result<()> {

@@ -5,7 +5,7 @@ use dm_subtask::end::UnitEnd;
 use dm_tests::{Server, ServerKind, ServerOptions, config_text, subtask::Subtask};
 use dm_validation::record::Verdict;
 
-use crate::fixture::{FULL, Records, mariadb_pair, pair, script, while_writing};
+use crate::validator::fixture::{FULL, Records, mariadb_pair, pair, script, while_writing};
 
 #[tokio::test]
 async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {

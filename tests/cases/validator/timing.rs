@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version, pair::Pair};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{FULL, Records, mariadb_pair, pair, script, validating, while_writing};
+use crate::validator::fixture::{FULL, Records, mariadb_pair, pair, script, validating, while_writing};
 
 const TYPES: [(&str, &str); 20] = [
     ("BIGINT UNSIGNED", "18446744073709551615"),

@@ -2,9 +2,7 @@
 //!
 //! `DM_MODEL_STATES` raises the bound of states per scenario.
 
-#[path = "exhaustive/rounds.rs"]
 mod rounds;
-#[path = "exhaustive/streams.rs"]
 mod streams;
 
 use dm_model_check::{

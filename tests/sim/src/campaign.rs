@@ -1,14 +1,8 @@
 //! Runs many seeds on several threads and reports failures.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fmt, sync::atomic::{AtomicBool, AtomicU64, Ordering}, time::{Duration, Instant}};
+
+use parking_lot::Mutex;
 
 use crate::{
     mutants::Mutant,
@@ -79,7 +73,7 @@ pub fn run(campaign: &Campaign) -> Results {
                     if failure.is_some() && !campaign.keeps_going {
                         stop.store(true, Ordering::Relaxed);
                     }
-                    let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut results = results.lock();
                     results.n_run += 1;
                     results.failures.extend(failure);
                     for (what, n) in counts {
@@ -89,7 +83,7 @@ pub fn run(campaign: &Campaign) -> Results {
             });
         }
     });
-    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut results = results.into_inner();
     results.failures.sort_by_key(|failure| failure.seed);
     results.took = began.elapsed();
     results

@@ -4,14 +4,11 @@
 //! kept: the system may already have written them in order. A batch is kept completely or not at all, as in the log of
 //! RocksDB. A failed sync does not lose durable data, but the state of the rest is unknown.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dm_raft::types::{LogId, Vote};
+use parking_lot::Mutex;
 
 use crate::runtime;
 
@@ -77,32 +74,28 @@ impl Disk {
         disk
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn set_latency(&self, from_micros: u64, to_micros: u64) {
-        self.lock().latency = (from_micros, to_micros);
+        self.0.lock().latency = (from_micros, to_micros);
     }
 
     /// From now on every sync fails; until the process is restarted on a disk that works again.
     pub fn set_failing(&self, fails: bool) {
-        self.lock().fails = fails;
+        self.0.lock().fails = fails;
     }
 
     /// How long the next sync takes.
     pub fn latency(&self) -> Duration {
-        let (from, to) = self.lock().latency;
+        let (from, to) = self.0.lock().latency;
         Duration::from_micros(runtime::draw(|rng| rng.u64(from..=to)))
     }
 
     pub fn write(&self, batch: Vec<Write>) {
-        self.lock().unsafe_batches.push(batch);
+        self.0.lock().unsafe_batches.push(batch);
     }
 
     /// Everything written so far is safe. False: the sync failed.
     pub fn sync(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.fails {
             return false;
         }
@@ -114,7 +107,7 @@ impl Disk {
 
     /// A file written aside, synced and renamed. False: that failed.
     pub fn put_snapshot(&self, bytes: Bytes) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.fails {
             state.safe.snapshot = Some(bytes);
         }
@@ -122,12 +115,12 @@ impl Disk {
     }
 
     pub fn snapshot(&self) -> Option<Bytes> {
-        self.lock().safe.snapshot.clone()
+        self.0.lock().safe.snapshot.clone()
     }
 
     /// The power is gone. Says how many batches are lost.
     pub fn crash(&self) -> usize {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let batches = std::mem::take(&mut state.unsafe_batches);
         let n_batches = batches.len();
         let kept = runtime::draw(|rng| rng.usize(..=n_batches));
@@ -139,7 +132,7 @@ impl Disk {
 
     /// Only the process is gone: what the system was given is written.
     pub fn process_died(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         for write in std::mem::take(&mut state.unsafe_batches).into_iter().flatten() {
             state.safe.apply(write);
         }
@@ -147,6 +140,6 @@ impl Disk {
 
     /// What is safe.
     pub fn image(&self) -> Image {
-        self.lock().safe.clone()
+        self.0.lock().safe.clone()
     }
 }

@@ -7,14 +7,7 @@
 mod duties;
 pub mod worker_stream;
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 use dm_master::leader_state::sessions::Sessions;
 use dm_model::{ClusterId, SubtaskId};
@@ -24,6 +17,7 @@ use dm_state::{
     command::{Bootstrap, ProgressReport},
     scheduler::Millis,
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
@@ -58,10 +52,6 @@ impl Leading {
             Outcome::Done { index, reply } => Some((index, reply)),
             Outcome::Refused(_) | Outcome::Unknown => None,
         }
-    }
-
-    fn progress(&self) -> std::sync::MutexGuard<'_, BTreeMap<SubtaskId, ProgressReport>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

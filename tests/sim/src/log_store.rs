@@ -4,13 +4,7 @@
 //! are processed in order; everything that waits is written as one batch with one sync and then answered; after the
 //! first failed sync, every request fails. Entries are encoded by production code.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    fmt::Debug,
-    io,
-    ops::RangeBounds,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::{BTreeMap, VecDeque}, fmt::Debug, io, ops::RangeBounds, sync::Arc};
 
 use dm_raft::{
     parts,
@@ -20,6 +14,7 @@ use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
@@ -93,16 +88,12 @@ impl LogStore {
         Ok(store)
     }
 
-    fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.shared.facts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn purged(&self) -> Option<LogId> {
-        self.facts().purged
+        self.shared.facts.lock().purged
     }
 
     fn send(&self, write: Vec<Write>, done: Done) {
-        self.shared.jobs.lock().unwrap_or_else(PoisonError::into_inner).push_back(Job { write, done });
+        self.shared.jobs.lock().push_back(Job { write, done });
         self.shared.news.notify_one();
     }
 
@@ -117,7 +108,7 @@ async fn write_all(shared: Arc<Shared>) {
     let mut failed = false;
     loop {
         let jobs: Vec<Job> = {
-            let mut queue = shared.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = shared.jobs.lock();
             let n_jobs = queue.len().min(MAX_JOBS);
             queue.drain(..n_jobs).collect()
         };
@@ -172,11 +163,11 @@ impl RaftLogReader<SimConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = parts::bounds(range);
-        Ok(self.facts().entries.range(start..end).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.shared.facts.lock().entries.range(start..end).map(|(_, entry)| entry.clone()).collect())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.facts().vote)
+        Ok(self.shared.facts.lock().vote)
     }
 }
 
@@ -184,7 +175,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<SimConfig>, io::Error> {
-        let facts = self.facts();
+        let facts = self.shared.facts.lock();
         Ok(LogState { last_purged_log_id: facts.purged, last_log_id: facts.last() })
     }
 
@@ -202,22 +193,22 @@ impl RaftLogStorage<SimConfig> for LogStore {
                 committed: vote.committed,
             });
             // in memory only: what the next batch does not carry by chance is gone with the process
-            self.facts().vote = Some(vote);
+            self.shared.facts.lock().vote = Some(vote);
             return Ok(());
         }
         self.wait(Write::Vote(*vote)).await?;
-        self.facts().vote = Some(*vote);
+        self.shared.facts.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        self.facts().committed = committed;
+        self.shared.facts.lock().committed = committed;
         self.send(vec![Write::Committed(committed)], Done::Nobody);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.facts().committed)
+        Ok(self.shared.facts.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<SimConfig>) -> Result<(), io::Error>
@@ -227,7 +218,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
     {
         let mut writes = Vec::new();
         {
-            let mut facts = self.facts();
+            let mut facts = self.shared.facts.lock();
             for entry in entries {
                 writes.push(Write::Entry { index: entry.log_id.index, bytes: parts::encode_entry(&entry) });
                 facts.entries.insert(entry.log_id.index, entry);
@@ -240,7 +231,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index + 1);
         {
-            let mut facts = self.facts();
+            let mut facts = self.shared.facts.lock();
             if last >= facts.last() {
                 return Ok(());
             }
@@ -251,7 +242,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         {
-            let mut facts = self.facts();
+            let mut facts = self.shared.facts.lock();
             facts.entries = facts.entries.split_off(&(upto.index + 1));
             facts.purged = Some(upto);
         }

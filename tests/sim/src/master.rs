@@ -7,11 +7,12 @@
 mod propose;
 mod start;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dm_raft::{node::LeaderToken, parts::AppliedState};
 use dm_state::State;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
+use parking_lot::Mutex;
 
 pub use self::{
     propose::{Outcome, ProposalRefusal},
@@ -43,20 +44,20 @@ impl Service {
 
     /// The leadership this node shows, with everything before it applied.
     pub fn token(&self) -> Option<LeaderToken> {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.token.lock()
     }
 
     fn set_token(&self, token: Option<LeaderToken>) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        *self.token.lock() = token;
     }
 
     /// The duties of the present leadership, once they have begun.
     pub fn leading(&self) -> Option<Arc<Leading>> {
-        self.leading.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.leading.lock().clone()
     }
 
     pub fn set_leading(&self, leading: Option<Arc<Leading>>) {
-        *self.leading.lock().unwrap_or_else(PoisonError::into_inner) = leading;
+        *self.leading.lock() = leading;
     }
 
     /// Who this node thinks leads.

@@ -6,17 +6,14 @@
 mod connection;
 mod requests;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_fence::{
     ProgressRow,
     session::{RegisteredSession, ServerRun},
 };
 use dm_model::SubtaskId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::{
@@ -92,14 +89,10 @@ fn server() -> ServerRun {
 }
 
 impl Target {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn end_idle(&self) {
         let now = runtime::now();
         let idle: Vec<u64> = self
-            .lock()
+            .state.lock()
             .open
             .iter()
             .filter(|(_, open)| now - open.last > if open.transaction.is_some() { IDLE_IN_TRANSACTION } else { IDLE })
@@ -112,7 +105,7 @@ impl Target {
 
     /// Ends a connection and rolls back what it began.
     fn end(&self, connection: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.open.remove(&connection);
         state.locks.retain(|_, holder| *holder != connection);
         drop(state);
@@ -120,7 +113,7 @@ impl Target {
     }
 
     fn roll_back(&self, connection: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.locks.retain(|_, holder| *holder != connection);
         if let Some(open) = state.open.get_mut(&connection) {
             open.transaction = None;
@@ -130,7 +123,7 @@ impl Target {
     }
 
     fn begin(&self, connection: u64) -> Result<(), SqlError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let open = state.open.get_mut(&connection).ok_or(SqlError::Lost)?;
         open.last = runtime::now();
         open.transaction.get_or_insert_default();
@@ -143,7 +136,7 @@ impl Target {
         loop {
             let freed = self.freed.notified();
             {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 state.open.get_mut(&connection).ok_or(SqlError::Lost)?.last = runtime::now();
                 match state.locks.get(key) {
                     Some(holder) if *holder != connection => {}
@@ -162,20 +155,20 @@ impl Target {
 
     /// The row as this connection sees it under its locks.
     fn row(&self, connection: u64, key: &ApplierKey) -> Option<ProgressRow> {
-        let state = self.lock();
+        let state = self.state.lock();
         let own = state.open.get(&connection).and_then(|open| open.transaction.as_ref()?.rows.get(key));
         own.or_else(|| state.rows.get(key)).cloned()
     }
 
     fn change<R>(&self, connection: u64, act: impl FnOnce(&mut Transaction) -> R) -> Result<R, SqlError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let open = state.open.get_mut(&connection).ok_or(SqlError::Lost)?;
         open.last = runtime::now();
         Ok(act(open.transaction.get_or_insert_default()))
     }
 
     fn commit(&self, connection: u64) -> Result<(), SqlError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let open = state.open.get_mut(&connection).ok_or(SqlError::Lost)?;
         open.last = runtime::now();
         let transaction = open.transaction.take().unwrap_or_default();

@@ -9,11 +9,7 @@ mod engine;
 mod subtask;
 mod takeover;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::{
@@ -22,6 +18,7 @@ use dm_proto::{
         self as wire, LeaderMessage, WorkerMessage, leader_message::Body, rejected::Reason, worker_message::Body as Up,
     },
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use self::subtask::Life;
@@ -223,9 +220,4 @@ impl Worker {
         let heartbeat = wire::Heartbeat { seq, revision: self.revision, subtasks, ..wire::Heartbeat::default() };
         WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }
     }
-}
-
-/// A value behind a lock that nobody can leave broken.
-fn lock<T>(value: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    value.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::fixture::{SOON, says};
+use crate::cluster::fixture::{SOON, says};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_about_members() -> Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::pair::end_of_log;
 
-use crate::fixture::{refused, says};
+use crate::cluster::fixture::{refused, says};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binlog_schema() -> Result<()> {

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_config::{SecretKey, secret};
 use dm_tests::{pair::end_of_log, wait};
 
-use crate::fixture::{SOON, refused, says};
+use crate::cluster::fixture::{SOON, refused, says};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn export_and_import() -> Result<()> {

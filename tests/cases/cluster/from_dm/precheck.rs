@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, pair::end_of_log};
 
-use crate::fixture::{Bench, source_text};
+use crate::cluster::fixture::{Bench, source_text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn precheck_items() -> Result<()> {

@@ -8,7 +8,7 @@ use dm_tests::{
     contents, wait,
 };
 
-use crate::fixture::{Bench, SOON, rows, says};
+use crate::cluster::fixture::{Bench, SOON, rows, says};
 
 const TYPES: &str = "CREATE TABLE back.types (id BIGINT UNSIGNED NOT NULL, code VARCHAR(20) NOT NULL, tiny TINYINT UNSIGNED, \
     price DECIMAL(12, 3), ratio DOUBLE, kind ENUM('a', 'b'), tags SET('x', 'y'), bits BIT(9), day DATE, made DATETIME(6), \

@@ -13,7 +13,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use crate::fixture::{Bench, SOON, has_code, refused, rows, says};
+use crate::cluster::fixture::{Bench, SOON, has_code, refused, rows, says};
 
 const SIDES: [&str; 2] = ["north", "south"];
 const CHECKPOINT: &str = "dm_meta.harbour_syncer_checkpoint";

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{contents, pair::end_of_log, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Bench, SOON, refused, rows, says};
+use crate::cluster::fixture::{Bench, SOON, refused, rows, says};
 
 /// Starts a task, and waits until it replicates. Returns its file.
 async fn start(bench: &Bench, name: &str) -> Result<String> {

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, gate::Gate, pair::end_of_log, wait};
 
-use crate::fixture::{Bench, SOON, refused, rows, says, source_text};
+use crate::cluster::fixture::{Bench, SOON, refused, rows, says, source_text};
 
 const INSTANCE: &str = "loader-config-name";
 

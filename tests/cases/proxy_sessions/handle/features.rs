@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::fixture::{PATIENT, Servers, connections, port, value};
-use crate::login::front::{plain, tls};
+use crate::proxy_sessions::login::front::{plain, tls};
 
 /// More than fits into one packet.
 const LARGE_BYTES: usize = 17 << 20;

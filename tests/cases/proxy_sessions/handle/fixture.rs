@@ -19,7 +19,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::login::front::{Certificates, plain};
+use crate::proxy_sessions::login::front::{Certificates, plain};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(120);
 /// For a hold that must succeed, however slow the machine is.

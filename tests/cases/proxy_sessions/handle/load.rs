@@ -8,7 +8,7 @@ use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use tokio_util::sync::CancellationToken;
 
 use super::fixture::{LIMIT, PATIENT, Servers, connections, port};
-use crate::login::front::{plain, tls};
+use crate::proxy_sessions::login::front::{plain, tls};
 
 const N_WRITERS: u32 = 200;
 const N_MOVES: usize = 10;

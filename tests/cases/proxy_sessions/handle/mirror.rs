@@ -7,7 +7,7 @@ use dm_tests::{ServerKind, Version, wait};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::fixture::{BRIEF, LIMIT, Proxy, Servers, connections};
-use crate::login::front::plain;
+use crate::proxy_sessions::login::front::plain;
 
 /// Instant in the source, whose table is almost empty.
 const ENDLESS: &str = "SELECT MAX(a.number + b.number + c.number + d.number) AS endless \

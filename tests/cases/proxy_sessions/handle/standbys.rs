@@ -5,7 +5,7 @@ use dm_proxy_gate::{Policy, Side};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::fixture::{BRIEF, PATIENT, Servers, connections, port, value};
-use crate::login::front::tls;
+use crate::proxy_sessions::login::front::tls;
 
 pub(super) async fn check_all(servers: &Servers) -> Result<()> {
     frozen_target_harms_no_client(servers).await?;

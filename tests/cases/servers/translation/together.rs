@@ -23,7 +23,7 @@ use super::recording::{COLLATION, recorded_servers};
 
 const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cases/servers/translation/together.txt");
 /// A DDL in TiDB mostly waits, so several run at once.
-const N_LANES: usize = 8;
+const N_RUNNERS: usize = 8;
 
 #[test]
 fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
@@ -68,14 +68,14 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
             Some(_) | None => open.push((number, (table, clauses))),
         }
     }
-    let mut lanes = JoinSet::new();
-    for lane in 0..N_LANES {
+    let mut runners = JoinSet::new();
+    for runner in 0..N_RUNNERS {
         let conns = [pair.source.session().await?, pair.target.session().await?];
-        let cases = open.iter().skip(lane).step_by(N_LANES).cloned().collect();
-        lanes.spawn(try_cases(conns, translator.clone(), format!("d{lane}"), cases));
+        let cases = open.iter().skip(runner).step_by(N_RUNNERS).cloned().collect();
+        runners.spawn(try_cases(conns, translator.clone(), format!("d{runner}"), cases));
     }
-    for of_lane in lanes.join_all().await {
-        trials.extend(of_lane?);
+    for of_runner in runners.join_all().await {
+        trials.extend(of_runner?);
     }
     trials.sort_by_key(|trial| trial.number);
     let mut text = String::new();
@@ -271,7 +271,7 @@ impl Plan {
         let (mut answers, mut rest) = (Vec::new(), self.steps.iter());
         while let Some((sql, n_fallbacks)) = rest.next() {
             let mut error = conn.query_drop(sql).await.err();
-            // TiDB hides its refusal behind this error if another lane has changed a table meanwhile.
+            // TiDB hides its refusal behind this error if another runner has changed a table meanwhile.
             while error.as_ref().and_then(error_number::number) == Some(8028) {
                 error = conn.query_drop(sql).await.err();
             }

@@ -8,7 +8,7 @@ use dm_subtask::{
 use dm_tests::ServerKind;
 
 use super::{command, fill, hold, same, script, until_back, until_number, until_reason, while_writing};
-use crate::{
+use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
     shard_group::Group,

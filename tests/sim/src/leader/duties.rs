@@ -92,7 +92,7 @@ pub(super) async fn push(leading: Arc<Leading>) {
 pub(super) async fn write_progress(leading: Arc<Leading>) {
     while !leading.is_over() {
         sleep(PROGRESS).await;
-        let reports: Vec<_> = std::mem::take(&mut *leading.progress()).into_values().collect();
+        let reports: Vec<_> = std::mem::take(&mut *leading.progress.lock()).into_values().collect();
         if !reports.is_empty() {
             leading.propose(Command::ReportProgress(ReportProgress { reports })).await;
         }

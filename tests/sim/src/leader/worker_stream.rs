@@ -154,7 +154,7 @@ fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Hea
     let (state, seq) = (leading.service.local(), message.seq);
     let heartbeat = heartbeat::read(message);
     for report in reports::progress(&state, session, &heartbeat) {
-        leading.progress().insert(report.subtask.clone(), report);
+        leading.progress.lock().insert(report.subtask.clone(), report);
     }
     let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     if !commands.is_empty() {

@@ -1,10 +1,6 @@
 //! Starting a master's process on its disk, and what runs beside Raft: showing leadership, dying of a fatal error.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_raft::{
     early_election,
@@ -13,6 +9,7 @@ use dm_raft::{
     types::MasterNode,
 };
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _, raft::ReadPolicy};
+use parking_lot::Mutex;
 
 use super::{ELECTION_MAX, Service};
 use crate::{

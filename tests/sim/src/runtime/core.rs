@@ -1,15 +1,9 @@
 //! The executor's state: tasks, the ready queue, timers, processes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Wake, Waker},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, task::{Wake, Waker}};
 
 use fastrand::Rng;
+use parking_lot::Mutex;
 
 use super::{Future_, SimInstant, clock::Clock};
 
@@ -72,7 +66,7 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
-            self.woken.lock().unwrap_or_else(PoisonError::into_inner).push(self.id);
+            self.woken.lock().push(self.id);
         }
     }
 }
@@ -219,7 +213,7 @@ impl Core {
     }
 
     fn collect(&mut self) {
-        self.ready.append(&mut self.woken.lock().unwrap_or_else(PoisonError::into_inner));
+        self.ready.append(&mut self.woken.lock());
     }
 
     /// Puts a polled task back; gives back what is to be dropped: of a process that was killed meanwhile.

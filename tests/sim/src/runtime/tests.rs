@@ -1,15 +1,17 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::*;
 
 fn log() -> (Arc<Mutex<Vec<String>>>, impl Fn(&str) + Clone + Send + 'static) {
     let lines = Arc::new(Mutex::new(Vec::new()));
     let out = Arc::clone(&lines);
-    (lines, move |line: &str| out.lock().unwrap().push(format!("{} {line}", world_time().as_millis())))
+    (lines, move |line: &str| out.lock().push(format!("{} {line}", world_time().as_millis())))
 }
 
 fn lines(of: &Arc<Mutex<Vec<String>>>) -> Vec<String> {
-    of.lock().unwrap().clone()
+    of.lock().clone()
 }
 
 #[test]

@@ -1,16 +1,12 @@
 //! A watched value whose waiters are woken in the order in which they began to wait.
 
-use std::{
-    collections::BTreeMap,
-    future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard},
-    task::{Poll, Waker},
-};
+use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::{Poll, Waker}};
 
 use openraft::{
     OptionalSend, OptionalSync,
     async_runtime::{RecvError, watch},
 };
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 /// openraft's name for the channel.
 #[derive(Debug)]
@@ -46,23 +42,15 @@ pub fn channel<T>(value: T) -> (WatchSender<T>, WatchReceiver<T>) {
 }
 
 impl<T> Shared<T> {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn receiver(self: &Arc<Self>) -> WatchReceiver<T> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.n_receivers += 1;
         state.next += 1;
         WatchReceiver { shared: Arc::clone(self), id: state.next, seen: state.version }
     }
 
     fn changed(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.version += 1;
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
@@ -75,7 +63,7 @@ impl<T> Shared<T> {
 impl<T> WatchSender<T> {
     /// Sets the value and wakes; also when nobody listens.
     pub fn set(&self, value: T) {
-        *self.0.value.write().unwrap_or_else(PoisonError::into_inner) = value;
+        *self.0.value.write() = value;
         self.0.changed();
     }
 
@@ -84,19 +72,19 @@ impl<T> WatchSender<T> {
     }
 
     pub fn look(&self) -> RwLockReadGuard<'_, T> {
-        self.0.read()
+        self.0.value.read()
     }
 }
 
 impl<T> WatchReceiver<T> {
     pub fn look(&self) -> RwLockReadGuard<'_, T> {
-        self.shared.read()
+        self.shared.value.read()
     }
 
     /// False when all senders are gone.
     pub async fn wait(&mut self) -> bool {
         poll_fn(|cx| {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             if state.version != self.seen {
                 self.seen = state.version;
                 return Poll::Ready(true);
@@ -113,14 +101,14 @@ impl<T> WatchReceiver<T> {
 
 impl<T> Clone for WatchSender<T> {
     fn clone(&self) -> Self {
-        self.0.state().n_senders += 1;
+        self.0.state.lock().n_senders += 1;
         Self(Arc::clone(&self.0))
     }
 }
 
 impl<T> Drop for WatchSender<T> {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.n_senders -= 1;
         if state.n_senders == 0 {
             let waiting = std::mem::take(&mut state.waiting);
@@ -142,7 +130,7 @@ impl<T> Clone for WatchReceiver<T> {
 
 impl<T> Drop for WatchReceiver<T> {
     fn drop(&mut self) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.n_receivers -= 1;
         let waker = state.waiting.remove(&self.id);
         drop(state);
@@ -162,7 +150,7 @@ impl watch::Watch for SimWatch {
 
 impl<T: OptionalSend + OptionalSync> watch::WatchSender<SimWatch, T> for WatchSender<T> {
     fn send(&self, value: T) -> Result<(), watch::SendError<T>> {
-        if self.0.state().n_receivers == 0 {
+        if self.0.state.lock().n_receivers == 0 {
             return Err(watch::SendError(value));
         }
         self.set(value);
@@ -173,15 +161,11 @@ impl<T: OptionalSend + OptionalSync> watch::WatchSender<SimWatch, T> for WatchSe
     where
         F: FnOnce(&mut T) -> bool,
     {
-        let modified = modify(&mut self.0.value.write().unwrap_or_else(PoisonError::into_inner));
+        let modified = modify(&mut self.0.value.write());
         if modified {
             self.0.changed();
         }
         modified
-    }
-
-    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.look()
     }
 
     fn subscribe(&self) -> WatchReceiver<T> {
@@ -194,12 +178,8 @@ impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<SimWatch, T> for Watch
         if self.wait().await { Ok(()) } else { Err(RecvError(())) }
     }
 
-    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.look()
-    }
-
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        self.seen = self.shared.state().version;
-        self.shared.read()
+        self.seen = self.shared.state.lock().version;
+        self.shared.value.read()
     }
 }

@@ -73,7 +73,7 @@ impl Target {
     /// Executes one request of a connection.
     pub async fn execute(self: Arc<Self>, connection: u64, request: Request) -> Result<Reply, SqlError> {
         let result = self.carry_out(connection, request).await;
-        if let Some(open) = self.lock().open.get_mut(&connection) {
+        if let Some(open) = self.state.lock().open.get_mut(&connection) {
             open.last = runtime::now();
         }
         result
@@ -82,15 +82,15 @@ impl Target {
     async fn carry_out(&self, connection: u64, request: Request) -> Result<Reply, SqlError> {
         match request {
             Request::Connect => {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 state.next += 1;
                 let id = state.next;
                 state.open.insert(id, Open { last: runtime::now(), transaction: None });
                 Ok(Reply::Connected(id))
             }
-            Request::Ping => self.lock().open.get(&connection).map(|_| Reply::Done).ok_or(SqlError::Lost),
+            Request::Ping => self.state.lock().open.get(&connection).map(|_| Reply::Done).ok_or(SqlError::Lost),
             Request::ReadSessions(subtask) => {
-                Ok(Reply::Sessions(self.lock().sessions.get(&subtask).cloned().unwrap_or_default()))
+                Ok(Reply::Sessions(self.state.lock().sessions.get(&subtask).cloned().unwrap_or_default()))
             }
             Request::Kill(other) => {
                 if other == connection || self.may_kill {
@@ -98,7 +98,7 @@ impl Target {
                 }
                 Ok(Reply::Done)
             }
-            Request::IsGone(other) => Ok(Reply::Gone(!self.lock().open.contains_key(&other))),
+            Request::IsGone(other) => Ok(Reply::Gone(!self.state.lock().open.contains_key(&other))),
             Request::LockRows(subtask) => self.lock_rows(connection, &subtask).await,
             Request::Claim { subtask, cluster_id, epoch, n_rows, insert, slicing, session } => {
                 self.claim(connection, &subtask, &cluster_id, epoch, n_rows, &insert, slicing, session)
@@ -108,7 +108,7 @@ impl Target {
                 Ok(Reply::Done)
             }
             Request::Forget(subtask, other) => {
-                if let Some(of) = self.lock().sessions.get_mut(&subtask) {
+                if let Some(of) = self.state.lock().sessions.get_mut(&subtask) {
                     of.retain(|session| session.connection != other);
                 }
                 Ok(Reply::Done)
@@ -157,13 +157,13 @@ impl Target {
     }
 
     fn rows_of(&self, connection: u64, subtask: &SubtaskId) -> Vec<ProgressRow> {
-        let keys: Vec<ApplierKey> = self.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
+        let keys: Vec<ApplierKey> = self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
         keys.iter().filter_map(|key| self.row(connection, key)).collect()
     }
 
     async fn lock_rows(&self, connection: u64, subtask: &SubtaskId) -> Result<Reply, SqlError> {
         self.begin(connection)?;
-        let keys: Vec<ApplierKey> = self.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
+        let keys: Vec<ApplierKey> = self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
         if !mutants::is(Mutant::ReadsWithoutLocks) {
             for key in &keys {
                 self.take(connection, key).await?;

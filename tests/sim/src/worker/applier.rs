@@ -1,18 +1,16 @@
 //! One applier: the fence's UPDATE, what it answers, COMMIT, and what a lost answer means. Order as in `dm_store::fence`,
 //! judgements `dm-fence`'s.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dm_fence::{
     Progress, ProgressRow, SequenceNumber,
     verdict::{Attempt, CommitVerdict, FenceVerdict, classify_unknown_commit, classify_update},
 };
 use dm_model::{BinlogPosition, Epoch, Location};
+use parking_lot::Mutex;
 
-use super::{engine::Engine, lock, subtask::Life};
+use super::{engine::Engine, subtask::Life};
 use crate::{
     history::{self, Event},
     mutants::{self, Mutant},
@@ -59,7 +57,7 @@ pub(super) async fn run(me: Addr, life: Arc<Life>, engine: Arc<Mutex<Engine>>, r
         {
             return applier.ended(end);
         }
-        let transaction = lock(&engine).take(world::transactions_written());
+        let transaction = engine.lock().take(world::transactions_written());
         let Some(transaction) = transaction else {
             if pinged.elapsed() > PING {
                 pinged = runtime::now();
@@ -70,11 +68,11 @@ pub(super) async fn run(me: Addr, life: Arc<Life>, engine: Arc<Mutex<Engine>>, r
             sleep(IDLE).await;
             continue;
         };
-        let low_watermark = lock(&engine).low_watermark();
+        let low_watermark = engine.lock().low_watermark();
         applier.life.believes(transaction);
         match applier.write(transaction, low_watermark).await {
-            Ok(true) => lock(&engine).acknowledged(transaction),
-            Ok(false) => lock(&engine).give_back(transaction),
+            Ok(true) => engine.lock().acknowledged(transaction),
+            Ok(false) => engine.lock().give_back(transaction),
             Err(end) => return applier.ended(end),
         }
     }

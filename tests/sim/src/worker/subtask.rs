@@ -1,16 +1,11 @@
 //! One run of a subtask: takeover, then its appliers, until it is stopped or finds a later owner.
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
 
 use dm_model::SubtaskId;
+use parking_lot::Mutex;
 
-use super::{applier, engine::Engine, lock, takeover};
+use super::{applier, engine::Engine, takeover};
 use crate::{
     mutants::{self, Mutant},
     network::Addr,
@@ -89,7 +84,7 @@ pub(super) async fn run(me: Addr, life: Arc<Life>) {
                 if ends.contains(&Ok(applier::End::Fenced)) {
                     break;
                 }
-                life.believes(lock(&engine).low_watermark());
+                life.believes(engine.lock().low_watermark());
             }
             takeover::End::Superseded => break,
             takeover::End::Again => {}

@@ -1,0 +1,5 @@
+//! The model checks, as one program, so that the generic code which they share is compiled once.
+
+mod cascades;
+mod exhaustive;
+mod mutants;

@@ -1,0 +1,7 @@
+//! The simulations, as one program, so that the generic code which they share is compiled once.
+
+mod cutover_seeds;
+mod elections;
+mod meta;
+mod mutants;
+mod seeds;
