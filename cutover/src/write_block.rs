@@ -28,7 +28,7 @@
 //! No single measure suffices, so DM combines them. And because it cannot be sure that it has found every writer, it
 //! does not trust the result, but verifies it.
 //!
-//! **Plan.** Before the outage, [`survey`] reads from the grant tables who can write to the migrated tables, and from
+//! **Plan.** Before the outage, [`assess`] reads from the grant tables who can write to the migrated tables, and from
 //! the process list who is using them. It proposes account locks, and also `read_only` for a server that moves as a whole.
 //! DM does not lock an administrator unless `--accounts` names it, so the checklist reports an administrator that may
 //! be the application. The plan is in the Raft log before anything changes. Any later leader can therefore [`lift`]
@@ -90,7 +90,7 @@ mod readers;
 mod restriction;
 mod shared_locks;
 mod strays;
-mod survey;
+mod assessment;
 mod user;
 mod watch;
 
@@ -101,6 +101,6 @@ pub use self::{
     readers::readers,
     restriction::{admit_reverse, describe, lift, reimpose},
     shared_locks::shared_locks,
-    survey::{Survey, survey, survey_target},
+    assessment::{Assessment, assess, assess_target},
     watch::Watch,
 };

@@ -23,7 +23,7 @@ const N_LAST_SALES: u32 = 5;
 const FINISH_LIMIT: Duration = Duration::from_secs(120);
 
 /// A ticket's id, and the client that has sold it.
-type Ticket = (u64, u32);
+type Sale = (u64, u32);
 
 /// What the application has noticed.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ pub struct Experience {
     /// The slowest transaction, from BEGIN to the answer to COMMIT.
     pub longest_pause: Duration,
     /// The acknowledged sales, sorted.
-    pub sold: Vec<Ticket>,
+    pub sold: Vec<Sale>,
     /// The rows of the server that is the primary in the end, sorted.
-    pub stored: Vec<Ticket>,
+    pub stored: Vec<Sale>,
     /// A rollback has followed the cutover, so that server is the source.
     pub is_rolled_back: bool,
 }

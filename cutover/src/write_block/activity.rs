@@ -83,7 +83,7 @@ pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut Serv
     Ok(())
 }
 
-/// Empty without PROCESS, which the survey reports.
+/// Empty without PROCESS, which the assessment reports.
 pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec<Transaction>> {
     if server.facts().is_tidb {
         return ask_all_tidb_servers(listed_transactions(server, TIDB_TRANSACTIONS)).await;

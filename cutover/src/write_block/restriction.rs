@@ -270,7 +270,7 @@ pub(crate) fn locked_accounts<'a>(
         .filter_map(|it| if let Restriction::LockedAccount(account) = it { Some(account) } else { None })
 }
 
-/// Keeps the statements from replicas if DM's user may. Otherwise the survey has announced that they get them.
+/// Keeps the statements from replicas if DM's user may. Otherwise the assessment has announced that they get them.
 async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_mysql::Result<()> {
     let sql = "SET @dm_log_bin = @@sql_log_bin, sql_log_bin = 0";
     let is_unlogged = session.try_execute(sql, "switch the session's binlog off").await?.is_none();

@@ -84,7 +84,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
     let (target_restrictions, mut of_writers) =
-        Box::pin(write_block::survey_target(migration, inherited(&state, migration))).await?;
+        Box::pin(write_block::assess_target(migration, inherited(&state, migration))).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     if let Some(lifted) = opposite.as_ref().and_then(|task| state.cutover_in_force(task)) {
         of_writers.extend(Box::pin(shared_locks(status.context, &state, lifted)).await?);
@@ -136,16 +136,16 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     }
     let starts_reverse = rollback_plan.task.is_some() && migration.options.reverse != Reverse::Never;
     migration.say("the list of accounts and sessions that write");
-    let survey = Box::pin(write_block::survey(migration, &inventory, starts_reverse)).await?;
+    let assessment = Box::pin(write_block::assess(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
     // The sessions of a silent proxy cannot be told from those that bypass it.
     if !proxies.is_empty() && proxies.iter().all(|(_, census)| census.is_ok()) {
         let proxied = proxies.iter().flat_map(|(_, census)| census).flat_map(|it| &it.sessions);
         let proxied = proxied.map(|it| it.connection).collect();
-        of_writers.extend(Box::pin(survey.bypassers(migration, &proxied)).await?);
+        of_writers.extend(Box::pin(assessment.bypassers(migration, &proxied)).await?);
     }
     of_writers.extend(Box::pin(super::proxies::foreign(status.leading, migration)).await?);
-    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_writers].concat())
+    let writers = Item::new(Topic::Writers, assessment.item.summary, [assessment.item.findings, of_writers].concat())
         .with_evidence("the write block, but not every session");
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
     let others: Vec<_> = others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
@@ -165,7 +165,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         tables: data.tables,
         scripts: review.scripts,
         plan: Plan {
-            blocks: survey.blocks,
+            blocks: assessment.blocks,
             target_restrictions,
             running: running.map(|it| it.id.source.clone()).collect(),
             reverse: rollback_plan.task,

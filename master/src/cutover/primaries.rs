@@ -4,14 +4,14 @@
 //! any leader. A promotion before the commit point fails the cutover.
 
 use dm_config::{SourceConfig, db::DbConfig};
-use dm_mysql::addresses::{Survey, locate};
+use dm_mysql::addresses::{RolePoller, locate};
 use dm_state::record::SubtaskFiles;
 use futures::future::try_join_all;
 
 use crate::{context::Context, error::Error};
 
 /// Connections to all addresses of each source, and the address of its primary.
-pub(super) struct Primaries(Vec<(Survey, String)>);
+pub(super) struct Primaries(Vec<(RolePoller, String)>);
 
 /// Replaces each list of addresses by that of the confirmed primary.
 pub(super) async fn pin(context: &Context, mut subtasks: Vec<SubtaskFiles>) -> Result<Vec<SubtaskFiles>, Error> {
@@ -25,14 +25,14 @@ pub(super) async fn pin(context: &Context, mut subtasks: Vec<SubtaskFiles>) -> R
 impl Primaries {
     /// Connects and confirms. `subtasks` are the result of [`pin`].
     pub(super) async fn connect(context: &Context, subtasks: &[SubtaskFiles]) -> Result<Self, Error> {
-        let surveys = subtasks.iter().map(|it| Ok((Survey::new(&database(context, it)?), it.address.clone())));
-        let mut primaries = Self(surveys.collect::<Result<_, Error>>()?);
+        let pollers = subtasks.iter().map(|it| Ok((RolePoller::new(&database(context, it)?), it.address.clone())));
+        let mut primaries = Self(pollers.collect::<Result<_, Error>>()?);
         primaries.confirm().await?;
         Ok(primaries)
     }
 
     pub(super) async fn confirm(&mut self) -> dm_mysql::Result<()> {
-        try_join_all(self.0.iter_mut().map(|(survey, address)| survey.confirm_primary(address))).await.map(drop)
+        try_join_all(self.0.iter_mut().map(|(poller, address)| poller.confirm_primary(address))).await.map(drop)
     }
 }
 

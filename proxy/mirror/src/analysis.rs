@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc::UnboundedSender};
 
 use crate::{
     catalog::Rules,
-    sequence::Ticket,
+    sequence::Reservation,
     state::Setup,
     tap::{Call, Input},
 };
@@ -21,7 +21,7 @@ use crate::{
 /// A statement that has been analyzed.
 pub(crate) struct Job {
     pub(crate) work: Work,
-    pub(crate) ticket: Ticket,
+    pub(crate) reservation: Reservation,
     /// Free again when the job is done.
     pub(crate) _slot: OwnedSemaphorePermit,
 }
@@ -47,7 +47,7 @@ pub(crate) fn start(
         for input in inputs {
             match input {
                 Input::Call(call) => {
-                    drop(jobs.send(Job { work: work(&call, &mut rules), ticket: call.ticket, _slot: call.slot }))
+                    drop(jobs.send(Job { work: work(&call, &mut rules), reservation: call.reservation, _slot: call.slot }))
                 }
                 Input::Rules(newer) => rules = newer,
                 Input::End => break,

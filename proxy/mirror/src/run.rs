@@ -33,14 +33,14 @@ use crate::{
     connection::{Outcome, Server},
     limits::{PAUSE, PAUSE_EVERY, TIME_LIMIT},
     pool::{Failure, Need, Pool},
-    sequence::Ticket,
+    sequence::Reservation,
     state::Setup,
     tally::{Example, Tally},
     tap::{Input, Intake, Tap},
 };
 
 /// Statements that run in the target at once.
-const N_LANES: usize = 16;
+const N_EXECUTORS: usize = 16;
 /// A mirror ends if the leader has not repeated its order for so long.
 const LEASE: Duration = Duration::from_secs(30);
 /// How soon a mirror notices a cutover.
@@ -69,7 +69,7 @@ struct Shared {
     side: Side,
     tally: Mutex<Tally>,
     renewed_at: Mutex<Instant>,
-    /// A lane shares it while it uses a connection, and a pause has it alone.
+    /// An executor shares it while it uses a connection, and a pause has it alone.
     turn: RwLock<()>,
     /// The leader wants the result.
     finish: CancellationToken,
@@ -150,13 +150,13 @@ impl Run {
 impl Shared {
     async fn drive(self: Arc<Self>, jobs: UnboundedReceiver<Job>) {
         let (pool, jobs) = (self.pool(self.side.other(), self.stop.clone()), tokio::sync::Mutex::new(jobs));
-        let mut lanes = Vec::new();
-        for _ in 0..N_LANES {
-            lanes.push(Box::pin(self.lane(&pool, &jobs)));
+        let mut executors = Vec::new();
+        for _ in 0..N_EXECUTORS {
+            executors.push(Box::pin(self.execute_jobs(&pool, &jobs)));
         }
         tokio::select! {
             biased;
-            _ = join(Box::pin(self.supervise()), join_all(lanes)) => {}
+            _ = join(Box::pin(self.supervise()), join_all(executors)) => {}
             never = self.pause_regularly() => match never {},
         }
         pool.close().await;
@@ -206,7 +206,7 @@ impl Shared {
         self.sessions.steady_side() == Some(self.side)
     }
 
-    /// See [`crate::limits`]. The lock is fair, so no lane gets it while this waits.
+    /// See [`crate::limits`]. The lock is fair, so no executor gets it while this waits.
     async fn pause_regularly(&self) -> Infallible {
         loop {
             sleep(PAUSE_EVERY).await;
@@ -215,14 +215,14 @@ impl Shared {
         }
     }
 
-    async fn lane(&self, pool: &Pool, jobs: &tokio::sync::Mutex<UnboundedReceiver<Job>>) {
+    async fn execute_jobs(&self, pool: &Pool, jobs: &tokio::sync::Mutex<UnboundedReceiver<Job>>) {
         loop {
             let next = async { jobs.lock().await.recv().await };
-            let Some(Some(Job { work, ticket, _slot })) = self.stop.run_until_cancelled(next).await else { return };
+            let Some(Some(Job { work, reservation, _slot })) = self.stop.run_until_cancelled(next).await else { return };
             match work {
                 Work::Unrelated => self.count(Tally::add_unrelated),
                 Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
-                Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup, ticket))
+                Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup, reservation))
                     .await
                 {
                     Ok(outcome) => {
@@ -238,8 +238,8 @@ impl Shared {
         }
     }
 
-    async fn send(&self, pool: &Pool, trial: &Trial, setup: &Setup, ticket: Ticket) -> Result<Outcome, Failure> {
-        let _in_sequence = ticket.wait(|| self.intake.has_backlog()).await;
+    async fn send(&self, pool: &Pool, trial: &Trial, setup: &Setup, reservation: Reservation) -> Result<Outcome, Failure> {
+        let _in_sequence = reservation.wait(|| self.intake.has_backlog()).await;
         let need = if matches!(trial.method(), Method::Set | Method::Role) { Need::Answers } else { Need::State };
         let mut connection = Box::pin(pool.take(setup, need)).await?;
         let refused = connection.restore(&setup.sets).await?;

@@ -21,18 +21,18 @@ const POLL: Duration = Duration::from_millis(10);
 pub(crate) struct Sequence(Arc<Mutex<()>>);
 
 /// A statement's claim to run alone in its [`Sequence`].
-pub(crate) struct Ticket {
+pub(crate) struct Reservation {
     session: Arc<Mutex<()>>,
     deadline: Instant,
 }
 
 impl Sequence {
-    pub(crate) fn ticket(&self) -> Ticket {
-        Ticket { session: Arc::clone(&self.0), deadline: Instant::now() + MAX_LAG }
+    pub(crate) fn reserve(&self) -> Reservation {
+        Reservation { session: Arc::clone(&self.0), deadline: Instant::now() + MAX_LAG }
     }
 }
 
-impl Ticket {
+impl Reservation {
     /// Waits for the session's earlier statements. The later ones wait until the guard is dropped. Returns `None` if the
     /// statement must run beside them.
     pub(crate) async fn wait(self, has_backlog: impl Fn() -> bool) -> Option<OwnedMutexGuard<()>> {
@@ -55,8 +55,8 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(60);
 
-    fn without_deadline(session: &Sequence) -> Ticket {
-        Ticket { deadline: Instant::now() + 2 * LIMIT, ..session.ticket() }
+    fn without_deadline(session: &Sequence) -> Reservation {
+        Reservation { deadline: Instant::now() + 2 * LIMIT, ..session.reserve() }
     }
 
     #[tokio::test]
@@ -74,7 +74,7 @@ mod tests {
     async fn lag_or_a_backlog_ends_the_wait() {
         let session = Sequence::default();
         let _first = without_deadline(&session).wait(|| false).await.unwrap();
-        assert!(timeout(LIMIT, session.ticket().wait(|| false)).await.unwrap().is_none());
+        assert!(timeout(LIMIT, session.reserve().wait(|| false)).await.unwrap().is_none());
 
         let has_backlog = Cell::new(false);
         let mut third = pin!(without_deadline(&session).wait(|| has_backlog.get()));

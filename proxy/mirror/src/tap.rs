@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     catalog::Rules,
-    sequence::{Sequence, Ticket},
+    sequence::{Sequence, Reservation},
     state::{Journal, State},
 };
 
@@ -63,7 +63,7 @@ pub(crate) struct Call {
     /// After the statement.
     pub(crate) state: Arc<State>,
     pub(crate) latency: Duration,
-    pub(crate) ticket: Ticket,
+    pub(crate) reservation: Reservation,
     pub(crate) slot: OwnedSemaphorePermit,
 }
 
@@ -166,8 +166,8 @@ impl Recorder for SessionTap {
         let Some((intake, slot, latency)) = admitted else { return };
         let state = Arc::clone(self.state.get_or_insert_with(|| Arc::new(State::new(identity, &self.journal))));
         let database = session.database().unwrap_or_default().to_vec();
-        let ticket = self.sequence.ticket();
-        let call = Call { sql: statement.sql(), is_set: statement.is_set, database, state, latency, ticket, slot };
+        let reservation = self.sequence.reserve();
+        let call = Call { sql: statement.sql(), is_set: statement.is_set, database, state, latency, reservation, slot };
         let _may_have_ended = intake.queue.send(Input::Call(call));
     }
 }

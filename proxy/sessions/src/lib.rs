@@ -88,7 +88,7 @@ mod service;
 mod session;
 mod socket;
 mod standby;
-mod ticket;
+mod registration;
 
 pub use handle::{Handle, Held};
 pub use options::{Options, Recorder};

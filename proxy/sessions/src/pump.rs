@@ -24,7 +24,7 @@ use crate::{
     login::{self, Connection, Identity, Stream},
     socket::{COM_QUIT, Socket, error_packet},
     standby::StandbyConnection,
-    ticket::Ticket,
+    registration::Registration,
 };
 
 /// The most that one read takes, and so the most that a slow reader makes the proxy keep.
@@ -38,7 +38,7 @@ thread_local! {
 }
 
 pub(crate) struct Pump<'a> {
-    ticket: &'a Ticket,
+    registration: &'a Registration,
     pub(crate) identity: Identity,
     pub(crate) protocol: SessionTracker,
     pub(crate) side: Side,
@@ -53,13 +53,13 @@ pub(crate) struct Pump<'a> {
 }
 
 impl<'a> Pump<'a> {
-    pub(crate) fn new(ticket: &'a Ticket, side: Side, client: Stream, server: Connection, identity: Identity) -> Self {
+    pub(crate) fn new(registration: &'a Registration, side: Side, client: Stream, server: Connection, identity: Identity) -> Self {
         let mut protocol =
             SessionTracker::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database())
                 .with_extended(identity.login.extended);
         protocol.on_login(server.status);
         Self {
-            ticket,
+            registration,
             identity,
             protocol,
             side,
@@ -68,7 +68,7 @@ impl<'a> Pump<'a> {
             client: Socket::new(client),
             server: Socket::new(server.stream),
             waiting: Vec::new(),
-            recorder: ticket.shared.options.recorder.as_ref().map(|create| create()),
+            recorder: registration.shared.options.recorder.as_ref().map(|create| create()),
         }
     }
 
@@ -94,16 +94,16 @@ impl<'a> Pump<'a> {
         let was_idle = self.protocol.is_idle();
         let to_client = self.protocol.on_server(&mut buffer[..n_bytes])?;
         if self.protocol.has_read_connection_id() {
-            self.ticket.claim(self.connection_id);
+            self.registration.claim(self.connection_id);
         }
         let is_answered = !was_idle && self.protocol.is_idle();
         // Before the client knows, so that no other session can end the transaction first.
         if is_answered {
-            self.protocol.xa_steps().iter().for_each(|step| self.ticket.on_xa(step));
+            self.protocol.xa_steps().iter().for_each(|step| self.registration.on_xa(step));
         }
         self.client.write(cx, &to_client)?;
         if is_answered {
-            self.ticket.shared.n_commands.fetch_add(1, Ordering::Relaxed);
+            self.registration.shared.n_commands.fetch_add(1, Ordering::Relaxed);
             if let Some(recorder) = &mut self.recorder {
                 recorder.record(&self.protocol, &self.identity, self.active_at);
             }
@@ -127,7 +127,7 @@ impl<'a> Pump<'a> {
             input = &buffer[..n_bytes];
         }
         output.clear();
-        let step = self.protocol.on_client(&mut input, output, &|id| self.ticket.kill_id(id, self.side))?;
+        let step = self.protocol.on_client(&mut input, output, &|id| self.registration.kill_id(id, self.side))?;
         self.waiting.extend(input);
         // Before the write, during which a server on this host may already execute the command.
         self.active_at = Instant::now();
@@ -165,7 +165,7 @@ impl<'a> Pump<'a> {
             }
             Ok(Step::ChangeUser(payload)) => {
                 let (client, server) = (&mut self.client.stream, &mut self.server.stream);
-                let authenticator = &self.ticket.shared.options.authenticator;
+                let authenticator = &self.registration.shared.options.authenticator;
                 match authenticator.change_user(client, server, &mut self.identity, &payload).await {
                     Ok(status) => {
                         self.protocol.change_user(self.identity.database());
@@ -174,7 +174,7 @@ impl<'a> Pump<'a> {
                     Err(login::Error::Refused(_)) if self.protocol.survives_refused_user() => {}
                     Err(error) => return Err(error.into()),
                 }
-                self.recorder = self.ticket.shared.options.recorder.as_ref().map(|create| create());
+                self.recorder = self.registration.shared.options.recorder.as_ref().map(|create| create());
             }
             Ok(Step::Quit) => return Err(End::Quit),
             // Such as "Got a packet bigger than 'max_allowed_packet' bytes".

@@ -15,7 +15,7 @@ use tracing::{debug, error, warn};
 
 use crate::{
     Handle, Options, error::End, login::Comparison, pump::Pump, registry::Shared, session::Session,
-    socket::error_packet, ticket::Ticket,
+    socket::error_packet, registration::Registration,
 };
 
 /// Connections that have not logged in yet. Further ones wait in the kernel's backlog.
@@ -101,15 +101,15 @@ fn log_panic(result: Result<(), JoinError>) {
 
 async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
     let limit = shared.lock().hold.map_or(ADMISSION_LIMIT, |hold| Duration::from_millis(hold.max_wait_ms));
-    let Ok((ticket, side)) = timeout(limit, Ticket::admit(&shared, address)).await else {
+    let Ok((registration, side)) = timeout(limit, Registration::admit(&shared, address)).await else {
         shared.lock().counters.n_failed_logins += 1;
         let _ = socket.write_all(&error_packet(0, "no dm-master has confirmed which server is active")).await;
         return;
     };
-    let (options, announce) = (&shared.options, |id| ticket.announce(id, side));
-    let on_response = || ticket.publish(|entry| entry.silent_since = None);
+    let (options, announce) = (&shared.options, |id| registration.announce(id, side));
+    let on_response = || registration.publish(|entry| entry.silent_since = None);
     let mut session = match options.authenticator.accept(socket, options.server(side), announce, on_response).await {
-        Ok((client, server, identity)) => Session::new(&ticket, Pump::new(&ticket, side, client, server, identity)),
+        Ok((client, server, identity)) => Session::new(&registration, Pump::new(&registration, side, client, server, identity)),
         Err(error) if error.is_abandoned() => return,
         Err(error) => {
             shared.lock().counters.n_failed_logins += 1;
@@ -119,7 +119,7 @@ async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, 
     };
     drop(permit);
     shared.lock().counters.n_logins += 1;
-    let Err(end) = ticket.supervise(session.run()).await;
+    let Err(end) = registration.supervise(session.run()).await;
     match end {
         End::Quit | End::Drained | End::Connection(_) | End::CommandRejected | End::ChangeUser(_) => {
             debug!(%address, reason = %end, "session ended");

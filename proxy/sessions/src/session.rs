@@ -20,7 +20,7 @@ use crate::{
     pump::Pump,
     registry::{Order, Stage},
     standby::{Failure, Standby},
-    ticket::{Round, Ticket},
+    registration::{Round, Registration},
 };
 
 /// How long an unneeded standby connection stays open, so that the next attempt of a cutover finds it.
@@ -31,14 +31,14 @@ const MAX_PATIENCE: Duration = Duration::from_secs(2);
 const LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Session<'a> {
-    ticket: &'a Ticket,
+    registration: &'a Registration,
     pub(crate) pump: Pump<'a>,
     standby: Standby,
 }
 
 impl<'a> Session<'a> {
-    pub(crate) fn new(ticket: &'a Ticket, pump: Pump<'a>) -> Self {
-        let session = Self { ticket, pump, standby: Standby::default() };
+    pub(crate) fn new(registration: &'a Registration, pump: Pump<'a>) -> Self {
+        let session = Self { registration, pump, standby: Standby::default() };
         session.publish(0, Stage::Unchecked, Instant::now());
         session
     }
@@ -47,7 +47,7 @@ impl<'a> Session<'a> {
         // The state of a held session. Orders may replace each other before it has seen them.
         let mut held = None;
         loop {
-            let round = self.ticket.take_order();
+            let round = self.registration.take_order();
             // The futures are boxed, so that an idle session does not keep their memory.
             match (round.side, held.take()) {
                 (Some(side), _) if side == self.pump.side => {}
@@ -72,7 +72,7 @@ impl<'a> Session<'a> {
         let mut is_boundary = false;
         loop {
             let unusual = poll_fn(|cx| {
-                while !self.ticket.has_order() && !is_done(&mut self.standby, cx, is_boundary) {
+                while !self.registration.has_order() && !is_done(&mut self.standby, cx, is_boundary) {
                     let was_idle = self.pump.is_idle();
                     let step = ready!(self.pump.poll_step(cx));
                     is_boundary = was_idle || self.pump.is_idle();
@@ -99,7 +99,7 @@ impl<'a> Session<'a> {
         if self.standby.is_replaceable() {
             let mut linger = pin!(sleep(STANDBY_LINGER));
             self.forward(|_, cx, _| linger.poll_unpin(cx).is_ready()).await?;
-            if !self.ticket.has_order() {
+            if !self.registration.has_order() {
                 self.standby = Standby::default();
             }
         }
@@ -107,7 +107,7 @@ impl<'a> Session<'a> {
     }
 
     async fn drain(&mut self, round: &Round) -> Result<()> {
-        while !self.ticket.has_order() {
+        while !self.registration.has_order() {
             if self.pump.capture(&round.programs, Policy::default()).await?.is_ok() {
                 return Err(End::Drained);
             }
@@ -121,7 +121,7 @@ impl<'a> Session<'a> {
         let since = self.pump.active_at;
         let mut patience = pin!(sleep(Duration::from_millis(policy.max_hold_ms).min(MAX_PATIENCE)));
         let mut lasting_pin = None;
-        while !self.ticket.has_order() {
+        while !self.registration.has_order() {
             let (snapshot, pin) = match self.pump.capture(&round.programs, policy).await? {
                 Ok(snapshot) => (Some(snapshot), None),
                 Err(pin) if patience.is_elapsed() => (None, lasting_pin.take().or(Some(pin))),
@@ -137,7 +137,7 @@ impl<'a> Session<'a> {
             // COM_CHANGE_USER discards the trial.
             if self.standby.verdict.is_some() {
                 let tables = self.pump.protocol.tables().collect();
-                self.ticket.publish(|entry| entry.report.tables = tables);
+                self.registration.publish(|entry| entry.report.tables = tables);
                 self.publish(round.number, self.stage(pin), since);
                 break;
             }
@@ -147,21 +147,21 @@ impl<'a> Session<'a> {
 
     /// Returns at the next order, with the session's state if it is held.
     async fn hold(&mut self, round: &Round, hold: Hold) -> Result<Option<Snapshot>> {
-        let (ticket, mut since) = (self.ticket, self.pump.active_at);
-        while !ticket.has_order() {
+        let (registration, mut since) = (self.registration, self.pump.active_at);
+        while !registration.has_order() {
             match self.pump.capture(&round.programs, hold.policy).await? {
                 Err(pin) => self.publish(round.number, Stage::Pinned(pin), since),
                 Ok(snapshot) => {
                     // A session that the other server has refused before stays pinned until it is accepted.
                     if matches!(self.stage(None), Stage::Ready | Stage::Unchecked) {
-                        ticket.publish(|entry| entry.stage = Stage::Unchecked);
+                        registration.publish(|entry| entry.stage = Stage::Unchecked);
                     }
-                    if ticket.until_order(self.restore(&snapshot)).await.is_none() {
+                    if registration.until_order(self.restore(&snapshot)).await.is_none() {
                         break;
                     }
                     self.publish(round.number, self.stage(None), since);
                     if self.stage(None) == Stage::Ready {
-                        if ticket.until_order(self.await_pass(hold)).await.transpose()?.is_none() {
+                        if registration.until_order(self.await_pass(hold)).await.transpose()?.is_none() {
                             return Ok(Some(snapshot));
                         }
                         since = Instant::now();
@@ -187,7 +187,7 @@ impl<'a> Session<'a> {
     /// idle session waits without a limit, and ignores its server: it can move without it.
     async fn await_pass(&mut self, hold: Hold) -> Result<()> {
         let intent = self.pump.next_command().await?;
-        timeout(Duration::from_millis(hold.max_wait_ms), self.ticket.await_pass(intent)).await.map_err(|_| End::Expired)
+        timeout(Duration::from_millis(hold.max_wait_ms), self.registration.await_pass(intent)).await.map_err(|_| End::Expired)
     }
 
     async fn switch(&mut self, snapshot: Snapshot, hold: Hold) -> Result<()> {
@@ -216,14 +216,14 @@ impl<'a> Session<'a> {
             warn!(user = self.pump.identity.user(), "session continues without TLS, which its new server lacks");
         }
         self.standby = Standby::former(self.pump.switch(connection));
-        self.ticket.shared.lock().counters.n_moved += 1;
+        self.registration.shared.lock().counters.n_moved += 1;
         self.publish(0, Stage::Unchecked, started);
         Ok(())
     }
 
     fn start_trial(&mut self, snapshot: Option<Snapshot>) {
         let Pump { identity, side, .. } = &self.pump;
-        self.standby.start_trial(self.ticket.shared.clone(), identity.clone(), side.other(), snapshot);
+        self.standby.start_trial(self.registration.shared.clone(), identity.clone(), side.other(), snapshot);
     }
 
     /// What follows from a capture and its trial.
@@ -238,7 +238,7 @@ impl<'a> Session<'a> {
     }
 
     fn publish(&self, round: u64, stage: Stage, since: Instant) {
-        let Self { ticket, pump, standby } = self;
+        let Self { registration, pump, standby } = self;
         let login_error = match &standby.verdict {
             Some(Err(Failure::Locked(error) | Failure::Denied(error) | Failure::Unavailable(error))) => {
                 Some(error.clone())
@@ -248,7 +248,7 @@ impl<'a> Session<'a> {
         let user = pump.identity.user();
         let database =
             String::from_utf8_lossy(pump.protocol.database().unwrap_or_default()).replace(char::is_control, "?");
-        ticket.publish(|entry| {
+        registration.publish(|entry| {
             (entry.side, entry.round, entry.stage, entry.since) = (pump.side, round, stage, since);
             (entry.published_at, entry.waiter) = (Instant::now(), None);
             let report = &mut entry.report;

@@ -118,7 +118,7 @@ impl Method {
 
 /// What the servers say about a table before its copy.
 #[derive(Debug, Clone, Copy)]
-pub struct TableSurvey<'a> {
+pub struct CopyConditions<'a> {
     pub kind: TargetKind,
     pub source: Option<&'a Table>,
     pub target: Option<&'a Table>,
@@ -158,7 +158,7 @@ impl DueTable {
     /// Chooses the method from what the target holds of this table: exactly the rows replicated so far (`Replicated`),
     /// the right keys with any values (`Keys`, `Replaying`), nothing (`None`), the rows of an interrupted copy
     /// (`Partial`), or rows that have missed changes (`Unknown`).
-    pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
+    pub fn method(&self, config: &Config, found: CopyConditions<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
         if self.row.is_to_repair() {
             return self.method_of_repair(config, found);
@@ -188,7 +188,7 @@ impl DueTable {
 
     /// Chooses the method of a repair. No operator requested it, so it must not delete other tables' rows or values
     /// that only the target has.
-    fn method_of_repair(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
+    fn method_of_repair(&self, config: &Config, found: CopyConditions<'_>) -> Result<Method, Error> {
         let Some(now) = found.source else {
             let can_resume = self.row.reason.rows == TargetRows::Replicated;
             return if can_resume {
@@ -222,7 +222,7 @@ impl DueTable {
     }
 
     /// Why replaying the binlog would not produce exactly the snapshot's keys; `None` if it would.
-    fn obstacle(&self, config: &Config, now: &Table, found: TableSurvey<'_>) -> Option<&'static str> {
+    fn obstacle(&self, config: &Config, now: &Table, found: CopyConditions<'_>) -> Option<&'static str> {
         let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
         if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
             Some("the two tables share no unique key without NULL")

@@ -1,12 +1,12 @@
 //! One attempt to prepare the copy of a table and its foreign-key group (internals/table-copy.md).
 //!
-//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`target`] empties and alters
+//! [`planning`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`target`] empties and alters
 //! the target tables. Rounds then copy the rows. A running job owns its tables' rows in `dm_table_stream`. It may be
 //! cancelled at any point: these rows always describe what the target contains.
 
 mod recreate;
 mod replay;
-mod survey;
+mod planning;
 mod target;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -91,7 +91,7 @@ impl TableCopyPlan {
 impl CopyJob {
     pub(super) async fn run(self) -> Result<CopyEnd, EarlyEnd> {
         Box::pin(self.end_old_ddl()).await?;
-        let mut plans = Box::pin(self.survey()).await?;
+        let mut plans = Box::pin(self.plan_tables()).await?;
         if plans.iter().any(|plan| plan.method == Method::Resume) {
             return Ok(CopyEnd::Unnecessary);
         }

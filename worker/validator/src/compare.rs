@@ -24,7 +24,7 @@ use dm_validation::{
 use self::window::Window;
 use crate::{
     catalog::{Catalog, Comparison, fold, targets_with_kept_rows},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     handle::covers,
     job::{Event, Job},
@@ -38,21 +38,21 @@ pub(crate) const MAX_KEYS: usize = 5_000;
 pub(crate) type Observations = BTreeMap<Key, Observation>;
 
 /// Reads both sides without waiting for replication. Rows that do not match may be changing.
-pub(crate) async fn glance(lane: &mut Lane<'_>, comparison: &Comparison, keys: &[Key]) -> Result<Observations> {
+pub(crate) async fn glance(checkout: &mut Checkout<'_>, comparison: &Comparison, keys: &[Key]) -> Result<Observations> {
     let steps = [Step::ReadUncommitted, Step::ReadSource, Step::ReadTarget];
-    Box::pin(observe(lane, comparison, keys, &steps)).await.map(|(observations, _)| observations)
+    Box::pin(observe(checkout, comparison, keys, &steps)).await.map(|(observations, _)| observations)
 }
 
 /// Applies the rule, reports the differences, and returns the outcome for each key.
 pub(crate) async fn judge(
     job: &Job,
-    lane: &mut Lane<'_>,
+    checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     keys: &[Key],
 ) -> Result<Vec<(Key, Outcome)>> {
     let (found_at, plan) = (clock::wall(), &comparison.plan);
-    let n_detachments = count_detachments(lane, comparison).await?;
-    let (observations, unlogged) = Box::pin(observe(lane, comparison, keys, &STEPS)).await?;
+    let n_detachments = count_detachments(checkout, comparison).await?;
+    let (observations, unlogged) = Box::pin(observe(checkout, comparison, keys, &STEPS)).await?;
     let (mut outcomes, mut differences) = (Vec::new(), Vec::new());
     for (key, seen) in observations {
         let outcome = seen.outcome(plan, unlogged);
@@ -67,15 +67,15 @@ pub(crate) async fn judge(
     // An `Extra` row, which only the target has, may belong to a shard that was created or dropped meanwhile.
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
     if needs_all_shards {
-        await_former_shards(lane, comparison).await?;
+        await_former_shards(checkout, comparison).await?;
     }
-    Box::pin(verify_premises(lane, comparison, needs_all_shards)).await?;
+    Box::pin(verify_premises(checkout, comparison, needs_all_shards)).await?;
     // A shard was detached during the reads, so the target may merely have been behind.
-    if count_detachments(lane, comparison).await? != n_detachments {
+    if count_detachments(checkout, comparison).await? != n_detachments {
         return Err(Error::Stale);
     }
     let table = comparison.name().clone();
-    let event = match excuse(lane, comparison).await? {
+    let event = match excuse(checkout, comparison).await? {
         Some(excuse) => Event::Finished {
             table,
             state: TableState::NotCompared(format!("rows differ, but {excuse}")),
@@ -90,7 +90,7 @@ pub(crate) async fn judge(
 /// Runs `steps` and collects what they read for each key. `Unlogged` says which changes without a row event, such as
 /// foreign-key cascades, may have happened in the window.
 async fn observe(
-    lane: &mut Lane<'_>,
+    checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     keys: &[Key],
     steps: &[Step],
@@ -100,22 +100,22 @@ async fn observe(
     let (mut window, mut unlogged) = (Window::default(), Unlogged::Nothing);
     for step in steps {
         match step {
-            Step::OpenWindow => window = Window::open(lane, comparison).await?,
+            Step::OpenWindow => window = Window::open(checkout, comparison).await?,
             Step::ReadUncommitted => {
-                let found = read_source(lane, comparison, keys, Isolation::Uncommitted).await?;
+                let found = read_source(checkout, comparison, keys, Isolation::Uncommitted).await?;
                 record(&mut all, found, |seen, found| seen.uncommitted = found);
             }
             Step::ReadSource => {
-                let found = read_source(lane, comparison, keys, Isolation::Committed).await?;
+                let found = read_source(checkout, comparison, keys, Isolation::Committed).await?;
                 record(&mut all, found, |seen, found| seen.source = found);
             }
             Step::AwaitReplication => {
                 for source_idx in comparison.source_idxs() {
-                    lane.await_replication(source_idx).await?;
+                    checkout.await_replication(source_idx).await?;
                 }
             }
             Step::ReadTarget => {
-                let target = &mut lane.servers.target;
+                let target = &mut checkout.servers.target;
                 target
                     .look_up(&plan.target, keys, |row| all.entry(row.key().to_vec()).or_default().target.add(row))
                     .await?;
@@ -127,25 +127,25 @@ async fn observe(
             Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
             Step::RereadSource => {
                 for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-                    let found = read_source(lane, comparison, keys, isolation).await?;
+                    let found = read_source(checkout, comparison, keys, isolation).await?;
                     record(&mut all, found, |seen, found| seen.on_reread(&found));
                 }
             }
-            Step::ReadWindow => unlogged = window.read(lane, comparison, &mut all).await?,
+            Step::ReadWindow => unlogged = window.read(checkout, comparison, &mut all).await?,
         }
     }
     Ok((all, unlogged))
 }
 
 pub(crate) async fn read_source(
-    lane: &mut Lane<'_>,
+    checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     keys: &[Key],
     isolation: Isolation,
 ) -> Result<BTreeMap<Key, Found>> {
     let mut found: BTreeMap<Key, Found> = BTreeMap::new();
     for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-        let source = lane.servers.sources.get(shard.source_idx).await?;
+        let source = checkout.servers.sources.get(shard.source_idx).await?;
         source.set_isolation(isolation).await?;
         source.look_up(reader, keys, |row| found.entry(row.key().to_vec()).or_default().add(row)).await?;
     }
@@ -159,12 +159,12 @@ pub(crate) fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, se
 }
 
 /// How often the subtask's own shards have left the main stream. Fails if any shard is detached now.
-pub(crate) async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<u64> {
-    let (context, mut count) = (lane.context, 0);
+pub(crate) async fn count_detachments(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<u64> {
+    let (context, mut count) = (checkout.context, 0);
     for source_idx in comparison.source_idxs() {
         let mut detached = Vec::new();
         if source_idx != OWN {
-            let flavor = lane.servers.sources.get(source_idx).await?.facts().flavor;
+            let flavor = checkout.servers.sources.get(source_idx).await?.facts().flavor;
             (_, detached) =
                 Box::pin(ValidationStore::connect(context.subtask.source(source_idx))).await?.applied(flavor).await?;
         }
@@ -182,13 +182,13 @@ pub(crate) async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparis
 }
 
 /// Another source may have dropped its last shard. The kept rows are only on record once it has replicated the DROP.
-async fn await_former_shards(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<()> {
-    let context = lane.context;
+async fn await_former_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<()> {
+    let context = checkout.context;
     for (peer, source_idx) in context.subtask.peers.iter().zip(1..) {
         let rules = peer.rules()?;
         let way = rules.router.way_to(&comparison.entry.shard.target, &rules.block_allow);
         if way != Reachability::None && !comparison.source_idxs().contains(&source_idx) {
-            lane.await_replication(source_idx).await?;
+            checkout.await_replication(source_idx).await?;
         }
     }
     Ok(())
@@ -196,33 +196,33 @@ async fn await_former_shards(lane: &mut Lane<'_>, comparison: &Comparison) -> Re
 
 /// Fails if the servers, the table definitions or the shards are no longer those that the comparison assumed.
 pub(crate) async fn verify_premises(
-    lane: &mut Lane<'_>,
+    checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     needs_all_shards: bool,
 ) -> Result<()> {
-    let (subtask, Comparison { entry, plan, .. }) = (&lane.context.subtask, comparison);
-    lane.servers.sources = lane.context.pool.new_sources();
+    let (subtask, Comparison { entry, plan, .. }) = (&checkout.context.subtask, comparison);
+    checkout.servers.sources = checkout.context.pool.new_sources();
     let mut is_current = entry
-        .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut lane.servers)
+        .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)
         .await?
         .is_ok_and(|it| it.plan == *plan);
-    let kept = targets_with_kept_rows(subtask, &mut lane.servers.target).await?;
+    let kept = targets_with_kept_rows(subtask, &mut checkout.servers.target).await?;
     is_current &= kept.contains(&fold(&entry.shard.target)) == entry.shard.has_kept_rows;
     let may_be_merged = plan.scope != Scope::Table || !subtask.peers.is_empty() || !subtask.config.routes.is_empty();
     if may_be_merged && needs_all_shards {
-        let catalog = Catalog::list(subtask, &mut lane.servers).await?;
+        let catalog = Catalog::list(subtask, &mut checkout.servers).await?;
         is_current &= catalog.find(comparison.name()).is_some_and(|it| it.group == entry.group);
     }
     if is_current { Ok(()) } else { Err(Error::Stale) }
 }
 
 /// Why differences prove no damage, if so.
-async fn excuse(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Option<&'static str>> {
-    if let Replication::CopyOnly(copied) = &lane.context.subtask.replication {
+async fn excuse(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<Option<&'static str>> {
+    if let Replication::CopyOnly(copied) = &checkout.context.subtask.replication {
         if comparison.source_idxs().len() > 1 {
             return Ok(Some("other sources may be copying, or may have changed since their copy"));
         }
-        if copied.is_empty() || !copied.has_reached(&lane.servers.sources.get(OWN).await?.binlog_end().await?) {
+        if copied.is_empty() || !copied.has_reached(&checkout.servers.sources.get(OWN).await?.binlog_end().await?) {
             return Ok(Some("the source may have changed since the copy"));
         }
     }

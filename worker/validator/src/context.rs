@@ -2,13 +2,13 @@
 //!
 //! Table scans, the follower of changed rows and repairs run as concurrent jobs. They query servers that also serve the
 //! application and replication, so no job queries them whenever it likes. A job divides its work into pieces, such as
-//! one chunk of a table, and asks the [`Context`] for a [`Lane`] before each piece. The call returns when the limits
-//! allow more work, and the lane carries the connections for it.
+//! one chunk of a table, and asks the [`Context`] for a [`Checkout`] before each piece. The call returns when the limits
+//! allow more work, and the checkout carries the connections for it.
 //!
 //! A context lives until the first failure of a server. The next run creates a new one, so neither a connection nor an
 //! assumption about a server outlives an error.
 
-mod lane;
+mod checkout;
 mod pool;
 mod replication_wait;
 
@@ -24,7 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(crate) use self::lane::Lane;
+pub(crate) use self::checkout::Checkout;
 use self::{pool::Pool, replication_wait::ReplicationWait};
 use crate::{
     catalog::Catalog,
@@ -76,18 +76,18 @@ impl Context {
     /// The budget limits the validator's share of the time, but cannot tell whether the servers have that share to
     /// spare. A backlog of replication shows that they do not. So a scan that has a budget also lets replication catch
     /// up at short intervals.
-    pub(crate) async fn scan_lane(&self) -> Result<Lane<'_>> {
+    pub(crate) async fn check_out_for_scan(&self) -> Result<Checkout<'_>> {
         let permit = self.scan_permits.acquire().await.ok();
-        let mut lane = self.lane(&self.scan_pace, permit).await?;
+        let mut checkout = self.check_out(&self.scan_pace, permit).await?;
         if self.scan_pace.has_budget() && !self.replication.has_caught_up_recently() {
-            lane.await_replication(OWN).await?;
+            checkout.await_replication(OWN).await?;
         }
-        Ok(lane)
+        Ok(checkout)
     }
 
     /// Waits until the follower may compare more changed rows. There is only one follower, so it needs no permit.
-    pub(crate) async fn change_lane(&self) -> Result<Lane<'_>> {
-        self.lane(&self.change_pace, None).await
+    pub(crate) async fn check_out_for_changes(&self) -> Result<Checkout<'_>> {
+        self.check_out(&self.change_pace, None).await
     }
 
     /// Pauses a job between two passes for the time `usual`. A cutover that waits, or begins to, cuts the pause short.
@@ -124,11 +124,11 @@ impl Context {
     }
 
     /// The connections are taken last, because a server may close one that is idle during a long wait for the limits.
-    async fn lane<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Lane<'a>> {
+    async fn check_out<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Checkout<'a>> {
         self.subtask.limiter.ready().await;
         let turn = pace.turn().await;
         let servers = self.pool.take().await?;
-        Ok(Lane::new(self, servers, turn, permit))
+        Ok(Checkout::new(self, servers, turn, permit))
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
     binlog::{Binlog, Ddl, ImageReader, Item, RowsEvent},
     catalog::{Catalog, Comparison, Entry},
     compare::{MAX_KEYS, glance, judge},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     job::{Event, Job},
     servers::Servers,
@@ -79,30 +79,30 @@ struct Pending {
 /// Runs until it fails.
 pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     let context = Arc::clone(&job.context);
-    let mut lane = context.change_lane().await?;
+    let mut checkout = context.check_out_for_changes().await?;
     // An open stream that nobody reads during a backlog would time out.
-    lane.await_replication(OWN).await?;
-    let facts = lane.servers.sources.get(OWN).await?.facts();
+    checkout.await_replication(OWN).await?;
+    let facts = checkout.servers.sources.get(OWN).await?.facts();
     let binlog = Binlog::open(&context.subtask, OWN, facts, from.position.clone()).await?;
-    lane.release();
+    checkout.release();
     let (catalog, tables, skipped, processed) = Default::default();
     let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
     let (mut thorough_at, mut unreached) = (Instant::now(), None);
     loop {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
-        let mut lane = context.change_lane().await?;
+        let mut checkout = context.check_out_for_changes().await?;
         if is_thorough {
-            (thorough_at, lane.servers.sources) = (Instant::now(), context.pool.new_sources());
+            (thorough_at, checkout.servers.sources) = (Instant::now(), context.pool.new_sources());
         }
         // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous pass's
         // goal, if that pass hit its limits first.
         let end = match unreached.take() {
             Some(end) if !is_thorough => end,
-            Some(_) | None => lane.await_replication(OWN).await?,
+            Some(_) | None => checkout.await_replication(OWN).await?,
         };
-        follower.collect(&mut lane, &end).await?;
-        follower.compare(&mut lane, is_thorough).await?;
-        lane.release();
+        follower.collect(&mut checkout, &end).await?;
+        follower.compare(&mut checkout, is_thorough).await?;
+        checkout.release();
         follower.report().await;
         if *follower.read != end {
             unreached = Some(end);
@@ -114,18 +114,18 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
 
 impl Follower {
     /// Reads keys up to `end`, or as many as a pass may have.
-    async fn collect(&mut self, lane: &mut Lane<'_>, end: &Location) -> Result<()> {
+    async fn collect(&mut self, checkout: &mut Checkout<'_>, end: &Location) -> Result<()> {
         if !end.position.has_reached(&self.read.position) {
             return Err(Error::BinlogLost);
         }
         let (mut catalog, mut began, mut n_bytes) = (self.adopt_catalog(), Instant::now(), 0);
         let mut has_listed = false;
-        let max_keys = lane.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
+        let max_keys = checkout.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
         while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
                     let Some(entry) = catalog.find(&event.table) else { continue };
-                    self.follow(lane, entry).await?;
+                    self.follow(checkout, entry).await?;
                     match self.add(&entry.shard.name, &event) {
                         Some(n_more) => n_bytes += n_more,
                         None => self.skip(entry.shard.name.clone()),
@@ -170,15 +170,15 @@ impl Follower {
     }
 
     /// Adds the table to `tables` if its changes can be compared.
-    async fn follow(&mut self, lane: &mut Lane<'_>, entry: &Arc<Entry>) -> Result<()> {
-        let (name, subtask) = (&entry.shard.name, &lane.context.subtask);
+    async fn follow(&mut self, checkout: &mut Checkout<'_>, entry: &Arc<Entry>) -> Result<()> {
+        let (name, subtask) = (&entry.shard.name, &checkout.context.subtask);
         if self.tables.contains_key(name) || self.skipped.contains(name) || self.is_excluded(name) {
             return Ok(());
         }
-        let mut planned = entry.plan(entry.own_scope(), subtask, &mut lane.servers).await;
+        let mut planned = entry.plan(entry.own_scope(), subtask, &mut checkout.servers).await;
         // Without a unique key, target rows cannot be attributed to one shard, so all shards are compared together.
         if entry.is_merged() && matches!(&planned, Ok(Ok(own)) if !own.plan.has_unique_key) {
-            planned = entry.plan(Scope::AllShards, subtask, &mut lane.servers).await;
+            planned = entry.plan(Scope::AllShards, subtask, &mut checkout.servers).await;
         }
         match planned {
             Ok(Ok(comparison)) if comparison.plan.unmatched_columns.is_empty() => {
@@ -213,15 +213,15 @@ impl Follower {
         Some(n_bytes)
     }
 
-    async fn compare(&mut self, lane: &mut Lane<'_>, is_thorough: bool) -> Result<()> {
+    async fn compare(&mut self, checkout: &mut Checkout<'_>, is_thorough: bool) -> Result<()> {
         let excluded = self.tables.iter().filter(|(name, it)| !it.pending.is_empty() && self.is_excluded(name));
         for name in excluded.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.skip(name);
         }
-        match Box::pin(sweep::run(lane, &mut self.tables)).await {
+        match Box::pin(sweep::run(checkout, &mut self.tables)).await {
             // The loop finds out which table it was.
             Err(error) if concerns_table(&error) => {
-                lane.servers = Servers::connect(lane.context.pool.new_sources()).await?
+                checkout.servers = Servers::connect(checkout.context.pool.new_sources()).await?
             }
             swept => swept?,
         }
@@ -231,13 +231,13 @@ impl Follower {
             let is_excluded = self.is_excluded(&name);
             let Some(table) = self.tables.get_mut(&name) else { continue };
             let compared =
-                if is_excluded { Err(Error::Stale) } else { table.compare(&self.job, lane, is_thorough).await };
+                if is_excluded { Err(Error::Stale) } else { table.compare(&self.job, checkout, is_thorough).await };
             match compared {
                 Ok(()) if table.pending.len() * KEY_OVERHEAD <= PASS_BYTES => {}
                 Ok(()) => self.skip(name),
                 Err(error) if concerns_table(&error) => {
                     // The connections may be in any state.
-                    lane.servers.sources = lane.context.pool.new_sources();
+                    checkout.servers.sources = checkout.context.pool.new_sources();
                     self.skip(name);
                 }
                 Err(error) => return Err(error),
@@ -275,11 +275,11 @@ impl Follower {
 }
 
 impl Followed {
-    async fn compare(&mut self, job: &Job, lane: &mut Lane<'_>, is_thorough: bool) -> Result<()> {
+    async fn compare(&mut self, job: &Job, checkout: &mut Checkout<'_>, is_thorough: bool) -> Result<()> {
         let (own, keys): (_, Vec<Key>) = (Arc::clone(&self.comparison), self.pending.keys().cloned().collect());
         for batch in keys.chunks(MAX_KEYS) {
             let (mut suspects, mut foreign) = (Vec::new(), Vec::new());
-            for (key, seen) in glance(lane, &own, batch).await? {
+            for (key, seen) in glance(checkout, &own, batch).await? {
                 // The row is gone from this shard, so the target's must belong to another.
                 let is_foreign = own.plan.scope == Scope::Shard && seen.source.is_absent() && !seen.target.is_absent();
                 // A glance does not know what cascades, which the binlog omits, may have changed: `Unlogged::Anything`.
@@ -293,20 +293,20 @@ impl Followed {
                 }
             }
             if !suspects.is_empty() {
-                self.settle(judge(job, lane, &own, &suspects).await?);
+                self.settle(judge(job, checkout, &own, &suspects).await?);
             }
             if !foreign.is_empty() {
-                let group = own.entry.plan(Scope::AllShards, &job.context.subtask, &mut lane.servers).await?;
+                let group = own.entry.plan(Scope::AllShards, &job.context.subtask, &mut checkout.servers).await?;
                 let has_same_key = |group: &Arc<Comparison>| group.plan.key_columns().eq(own.plan.key_columns());
                 let group = group.ok().filter(has_same_key).ok_or(Error::Stale)?;
-                for (key, seen) in glance(lane, &group, &std::mem::take(&mut foreign)).await? {
+                for (key, seen) in glance(checkout, &group, &std::mem::take(&mut foreign)).await? {
                     match seen.outcome(&group.plan, Unlogged::Anything) {
                         Outcome::Equal => self.settle(vec![(key, Outcome::Equal)]),
                         _ => foreign.push(key),
                     }
                 }
                 if !foreign.is_empty() {
-                    self.settle(judge(job, lane, &group, &foreign).await?);
+                    self.settle(judge(job, checkout, &group, &foreign).await?);
                 }
             }
         }

@@ -116,18 +116,18 @@ impl Repairer {
         if self.store.settings().await?.is_cut_over {
             return Ok(ids.iter().map(|id| (*id, Outcome::Refused("the task was cut over".to_owned()))).collect());
         }
-        let (mut lane, subtask) = (self.job.context.scan_lane().await?, &self.job.context.subtask);
+        let (mut checkout, subtask) = (self.job.context.check_out_for_scan().await?, &self.job.context.subtask);
         let misfit = |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
         // All shards are read, because a key does not determine whose row it is.
         let comparison =
-            match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut lane.servers).await? {
+            match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut checkout.servers).await? {
                 Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
                 Ok(_) | Err(_) => return Ok(ids.iter().copied().map(misfit).collect()),
             };
         let key_of = |stored: &StoredDifference| comparison.plan.pack_key(&stored.difference.key);
         let keys: Vec<Key> =
             self.store.differences(requested(ids), ids.len()).await?.iter().filter_map(key_of).collect();
-        let (batch, hold) = Box::pin(Batch::observe(&mut lane, &comparison, &self.target, &keys)).await?;
+        let (batch, hold) = Box::pin(Batch::observe(&mut checkout, &comparison, &self.target, &keys)).await?;
         // An operator may have withdrawn a request while replication was catching up.
         let mut current = self.store.differences(requested(ids), ids.len()).await?;
         current.sort_by_key(rank);
@@ -142,8 +142,8 @@ impl Repairer {
                 None => outcomes.push(misfit(stored.id)),
             }
         }
-        let equal = batch.equal_keys(&mut lane, &keys).await?;
-        lane.release();
+        let equal = batch.equal_keys(&mut checkout, &keys).await?;
+        checkout.release();
         outcomes.extend(tried.into_iter().map(|(id, outcome, key)| match outcome {
             // The hold may have expired, so one mismatch proves nothing.
             Outcome::Repaired(_) if !equal.contains(&key) => {

@@ -68,16 +68,16 @@ pub(crate) async fn run(
 
 /// Definitions that do not match may be due to a DDL that is not applied yet, so they are read a second time.
 async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
-    let (mut lane, subtask) = (job.context.scan_lane().await?, &job.context.subtask);
-    let planned = entry.plan(scope, subtask, &mut lane.servers).await?;
+    let (mut checkout, subtask) = (job.context.check_out_for_scan().await?, &job.context.subtask);
+    let planned = entry.plan(scope, subtask, &mut checkout.servers).await?;
     if !planned.as_ref().is_ok_and(|it| it.plan.unmatched_columns.is_empty()) {
-        lane.await_replication(OWN).await?;
-        let again = entry.plan(scope, subtask, &mut lane.servers).await?;
+        checkout.await_replication(OWN).await?;
+        let again = entry.plan(scope, subtask, &mut checkout.servers).await?;
         if again.as_ref().map(|it| &it.plan) != planned.as_ref().map(|it| &it.plan) {
             return Err(Error::Stale);
         }
     }
-    lane.release();
+    checkout.release();
     Ok(planned)
 }
 
@@ -127,13 +127,13 @@ async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Opti
     let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
-    let (mut lane, reader) = (job.context.scan_lane().await?, &comparison.plan.readers(pass.driver)[0]);
+    let (mut checkout, reader) = (job.context.check_out_for_scan().await?, &comparison.plan.readers(pass.driver)[0]);
     let server = match pass.driver {
-        Server::Source => lane.servers.sources.scanned(OWN, job.began_at).await?,
-        Server::Target => &mut lane.servers.target,
+        Server::Source => checkout.servers.sources.scanned(OWN, job.began_at).await?,
+        Server::Target => &mut checkout.servers.target,
     };
     let bound = server.bound(reader, &pass.order, lower, n_rows).await?;
-    lane.release();
+    checkout.release();
     Ok(bound)
 }
 

@@ -152,8 +152,8 @@ impl Duty {
 
     /// The write block that locks accounts, without what a managed service does not grant.
     pub fn to_block_accounts(platform: Platform) -> Vec<Self> {
-        let survey = [Self::ReadAccounts, Self::ListSessions, Self::ListDatabases, Self::ListAllEvents];
-        let mut duties = [&survey[..], &[Self::ReadReplicaStatus, Self::LockAccounts, Self::CreateEvents]].concat();
+        let assessment = [Self::ReadAccounts, Self::ListSessions, Self::ListDatabases, Self::ListAllEvents];
+        let mut duties = [&assessment[..], &[Self::ReadReplicaStatus, Self::LockAccounts, Self::CreateEvents]].concat();
         if platform.provider.is_none() {
             duties.extend([Self::KillSessions, Self::SkipBinlog]);
         } else if !Self::KillSessions.needs(platform).iter().any(|need| is_withheld_by_services(need.privilege)) {

@@ -6,7 +6,7 @@
 
 mod choice;
 mod error;
-mod survey;
+mod role_poller;
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use std::{
 use dm_config::db::DbConfig;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::{error::AddressError, survey::Survey};
+pub use self::{error::AddressError, role_poller::RolePoller};
 use crate::{Connector, Purpose, Result, facts};
 
 /// The time between two polls of the servers.
@@ -37,12 +37,12 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     if let Some(server) = known {
         return Ok(server);
     }
-    let (mut survey, asked_at) = (Survey::new(db), Instant::now());
-    survey.poll().await;
-    if matches!(survey.choose(None), Err(AddressError::NoPrimary { .. })) {
-        survey.wait_for_slow_servers().await;
+    let (mut poller, asked_at) = (RolePoller::new(db), Instant::now());
+    poller.poll().await;
+    if matches!(poller.choose(None), Err(AddressError::NoPrimary { .. })) {
+        poller.wait_for_slow_servers().await;
     }
-    let server = survey.choose(None).map_err(|error| survey.into_login_error().unwrap_or_else(|| error.into()))?;
+    let server = poller.choose(None).map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()))?;
     remember(db, asked_at, Some(server.address()));
     Ok(server)
 }
@@ -73,11 +73,11 @@ pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
     if !db.has_several_addresses() {
         return std::future::pending().await;
     }
-    let mut survey = Survey::new(db);
+    let mut poller = RolePoller::new(db);
     loop {
         let asked_at = Instant::now();
-        survey.poll().await;
-        let chosen = match survey.choose(in_use) {
+        poller.poll().await;
+        let chosen = match poller.choose(in_use) {
             Err(AddressError::NoPrimary { .. }) => in_use.map(str::to_owned),
             chosen => chosen.ok().map(|server| server.address()),
         };

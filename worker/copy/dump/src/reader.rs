@@ -1,6 +1,6 @@
 //! Reads a dump from a folder or S3, for the precheck and for `task-mode: load` and `load&sync` (ADR 62).
 //!
-//! This is the I/O layer around dm-dumpfile. [`Dump::survey`] checks all files, and a [`SegmentReader`] later fetches
+//! This is the I/O layer around dm-dumpfile. [`Dump::inspect`] checks all files, and a [`SegmentReader`] later fetches
 //! their segments again. Parsing and decompression run on blocking threads. Nothing is written or deleted.
 //! The precheck uses only [`summarize`].
 
@@ -9,10 +9,10 @@ mod error;
 mod file;
 mod segment_reader;
 mod summary;
-mod survey;
+mod inspection;
 
 pub use dump::{Dump, open_storage};
 pub use error::Error;
 pub use segment_reader::SegmentReader;
 pub use summary::summarize;
-pub use survey::Survey;
+pub use inspection::Inspection;

@@ -11,7 +11,7 @@ use dm_copy_plan::{
     ledger::{Ledger, planned},
     position::SnapshotPosition,
 };
-use dm_dump::reader::{Dump, Survey};
+use dm_dump::reader::{Dump, Inspection};
 use dm_dumpfile::{Contents, Limits, Segment};
 use dm_fence::{ChunkRow, Existence};
 use dm_model::{TableName, dump::Start, name::quote_identifier};
@@ -48,13 +48,13 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
         return Ok(());
     }
     let (ownership, n_threads) = (run.ownership, run.options.n_readers);
-    let survey = tokio::select! {
+    let inspection = tokio::select! {
         biased;
         () = run.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
-        survey = check_dump(ownership, n_threads) => survey?,
+        inspection = check_dump(ownership, n_threads) => inspection?,
     };
-    let start = survey.start(&ownership.config, ownership.source.flavor).map_err(Error::from)?;
-    let contents = &survey.contents;
+    let start = inspection.start(&ownership.config, ownership.source.flavor).map_err(Error::from)?;
+    let contents = &inspection.contents;
     ownership.rules.ignored_columns.check_list(&Vec::from_iter(contents.tables.keys()), &[]).map_err(Error::from)?;
     for (loss, tables) in contents.losses() {
         warn!(n_tables = tables.len(), reason = loss.explanation().0, "the dump may differ from the source");
@@ -106,9 +106,9 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
     Ok(())
 }
 
-/// Surveys the dump, and shows the progress in the status.
-async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Survey, Error> {
-    let (dump, mut survey) = (Dump::open(&ownership.config, n_threads, Limits::default()).await?, Survey::default());
+/// Inspects the dump, and shows the progress in the status.
+async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Inspection, Error> {
+    let (dump, mut inspection) = (Dump::open(&ownership.config, n_threads, Limits::default()).await?, Inspection::default());
     let report = async {
         loop {
             show(&ownership.context.cell, LoadView { dump_check: Some(dump.progress()), ..LoadView::default() });
@@ -116,10 +116,10 @@ async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Survey, E
         }
     };
     tokio::select! {
-        surveyed = Box::pin(dump.survey(&mut survey)) => surveyed?,
+        inspected = Box::pin(dump.inspect(&mut inspection)) => inspected?,
         () = report => {}
     }
-    Ok(survey)
+    Ok(inspection)
 }
 
 /// A table without rows gets an empty segment, which keeps it in the plan.

@@ -11,7 +11,7 @@ use dm_row::literal::Dialect;
 use dm_rules::table_ids::IdMode;
 use dm_translate::{Collations, shard_column::ShardKeys};
 
-use super::{DueTable, Error, TableSurvey, TargetKind, attributes::TidbAttributes};
+use super::{DueTable, Error, CopyConditions, TargetKind, attributes::TidbAttributes};
 use crate::{
     config::Config,
     table_stream::{AutoCopy, TargetRows},
@@ -52,7 +52,7 @@ impl AutoCopy {
         &self,
         config: &Config,
         due: &DueTable,
-        found: TableSurvey<'_>,
+        found: CopyConditions<'_>,
         used: &TargetUse,
     ) -> Result<(), Error> {
         let attributes = TidbAttributes::of(&used.create_sql, config.translator.table_ids.chosen(&due.row.table));
@@ -87,7 +87,7 @@ impl AutoCopy {
 
     /// The tables that must be copied too, because their foreign keys in the target would not fit the new table: the source
     /// has renamed it, or changed a referenced column.
-    pub fn stale_children(config: &Config, due: &DueTable, found: TableSurvey<'_>) -> Vec<TableName> {
+    pub fn stale_children(config: &Config, due: &DueTable, found: CopyConditions<'_>) -> Vec<TableName> {
         let Some(there) = found.target else { return Vec::new() };
         let now = found.source.map(|it| translated(config, due, it)).unwrap_or_default();
         let shape = |table: &Table, name: &str| {

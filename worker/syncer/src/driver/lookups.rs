@@ -1,6 +1,6 @@
 //! Answers the engine's questions about the source and the target, in the background.
 //!
-//! Each lane is a task with its own connections that answers in order, so a long binlog scan does not delay a query of
+//! Each queue has a resolver, a task with its own connections that answers in order, so a long binlog scan does not delay a query of
 //! another kind. A lookup that fails is answered with its error.
 //!
 //! The engine asks, for example, for a table's definition, for the XA PREPARE of a commit, or whether other sources
@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use super::{prepare_search, xa_archive};
 use crate::{look_ahead::LogAhead, sharing, table_defs, table_defs::TableDefReader};
 
-/// Capacity of the channel from the lanes to the driver. A lane waits while it is full.
+/// Capacity of the channel from the resolvers to the driver. A resolver waits while it is full.
 const ANSWER_QUEUE: usize = 256;
 
 /// A question of the engine. `server_uuid` identifies the server whose binlog a position refers to.
@@ -58,7 +58,7 @@ pub(super) enum Answer {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Lane {
+enum QueueId {
     Schemas,
     Sharing,
     XaArchive,
@@ -68,16 +68,16 @@ enum Lane {
 
 impl Lookup {
     pub(super) fn reads_schema(&self) -> bool {
-        self.lane() == Lane::Schemas
+        self.queue_id() == QueueId::Schemas
     }
 
-    fn lane(&self) -> Lane {
+    fn queue_id(&self) -> QueueId {
         match self {
-            Self::SourceTable { .. } | Self::Consequences { .. } | Self::TargetTable { .. } => Lane::Schemas,
-            Self::Sharing(_) => Lane::Sharing,
-            Self::Archived { .. } => Lane::XaArchive,
-            Self::Prepare(_) => Lane::XaPrepare,
-            Self::Rollbacks { .. } => Lane::Rollbacks,
+            Self::SourceTable { .. } | Self::Consequences { .. } | Self::TargetTable { .. } => QueueId::Schemas,
+            Self::Sharing(_) => QueueId::Sharing,
+            Self::Archived { .. } => QueueId::XaArchive,
+            Self::Prepare(_) => QueueId::XaPrepare,
+            Self::Rollbacks { .. } => QueueId::Rollbacks,
         }
     }
 }
@@ -86,11 +86,11 @@ impl Lookup {
 #[derive(Debug)]
 pub(super) struct Lookups {
     context: Context,
-    lanes: BTreeMap<Lane, mpsc::UnboundedSender<Lookup>>,
+    queues: BTreeMap<QueueId, mpsc::UnboundedSender<Lookup>>,
     answers: mpsc::Receiver<Answer>,
 }
 
-/// What all lanes share.
+/// What all resolvers share.
 #[derive(Debug, Clone)]
 struct Context {
     ownership: Arc<Ownership>,
@@ -102,19 +102,19 @@ struct Context {
 impl Lookups {
     pub(super) fn new(ownership: Arc<Ownership>, source: Source, config: Arc<Config>) -> Self {
         let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
-        Self { context: Context { ownership, source, config, answers: answers_tx }, lanes: BTreeMap::new(), answers }
+        Self { context: Context { ownership, source, config, answers: answers_tx }, queues: BTreeMap::new(), answers }
     }
 
-    /// Queues the lookup. Its lane is started in `tasks` on first use.
+    /// Queues the lookup. Its resolver is started in `tasks` on first use.
     pub(super) fn ask(&mut self, lookup: Lookup, tasks: &Tasks) {
-        let lane = self.lanes.entry(lookup.lane()).or_insert_with(|| {
+        let queue = self.queues.entry(lookup.queue_id()).or_insert_with(|| {
             let (lookups_tx, lookups) = mpsc::unbounded_channel();
             let (answers, resolver) = (self.context.answers.clone(), Resolver::new(self.context.clone()));
             tasks.spawn("lookup", until_closed(answers, Box::pin(resolver.serve(lookups))));
             lookups_tx
         });
-        // A lane lives as long as `self`.
-        let _ = lane.send(lookup);
+        // A resolver lives as long as `self`.
+        let _ = queue.send(lookup);
     }
 
     /// Cancel safe.
@@ -132,7 +132,7 @@ async fn until_closed(answers: mpsc::Sender<Answer>, work: impl Future<Output = 
     }
 }
 
-/// The task of one lane. Each connection is opened on first use.
+/// The task of one queue. Each connection is opened on first use.
 struct Resolver {
     context: Context,
     source: TableDefReader,
@@ -159,7 +159,7 @@ impl Resolver {
         }
     }
 
-    /// Errors of `send` are ignored, because [`until_closed`] cancels the lane then.
+    /// Errors of `send` are ignored, because [`until_closed`] cancels the resolver then.
     async fn answer(&mut self, lookups: Vec<Lookup>) {
         let Self { context, source, target, log, archive } = self;
         let mut objects = Vec::new();

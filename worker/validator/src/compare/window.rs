@@ -15,7 +15,7 @@ use super::Observations;
 use crate::{
     binlog::{Binlog, ImageReader, Images, Item, RowsEvent},
     catalog::{Comparison, definition, fold},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     servers::Connection,
 };
@@ -31,11 +31,11 @@ struct Ancestor {
 }
 
 impl Window {
-    pub(crate) async fn open(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Self> {
+    pub(crate) async fn open(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<Self> {
         let mut starts = Vec::new();
-        if lane.context.subtask.is_replicating() {
+        if checkout.context.subtask.is_replicating() {
             for source_idx in comparison.source_idxs() {
-                starts.push((source_idx, lane.servers.sources.get(source_idx).await?.binlog_end().await?.position));
+                starts.push((source_idx, checkout.servers.sources.get(source_idx).await?.binlog_end().await?.position));
             }
         }
         Ok(Self(starts))
@@ -45,13 +45,13 @@ impl Window {
     /// with `Stale` if a DDL may have changed a compared table.
     pub(crate) async fn read(
         &self,
-        lane: &mut Lane<'_>,
+        checkout: &mut Checkout<'_>,
         comparison: &Comparison,
         all: &mut Observations,
     ) -> Result<Unlogged> {
         let (plan, mut unlogged) = (&comparison.plan, Unlogged::Nothing);
         for (source_idx, start) in &self.0 {
-            let source = lane.servers.sources.get(*source_idx).await?;
+            let source = checkout.servers.sources.get(*source_idx).await?;
             let end = source.binlog_end().await?.position;
             if end == *start {
                 continue;
@@ -60,7 +60,7 @@ impl Window {
                 .filter_map(|(shard, reader)| (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader)))
                 .collect();
             let ancestors = ancestors(source, &readers).await?;
-            let mut binlog = Binlog::open(&lane.context.subtask, *source_idx, source.facts(), start.clone()).await?;
+            let mut binlog = Binlog::open(&checkout.context.subtask, *source_idx, source.facts(), start.clone()).await?;
             while let Some(item) = binlog.next(&end).await? {
                 match item {
                     Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => return Err(Error::Stale),

@@ -13,7 +13,7 @@ use dm_validation::{
 use super::Followed;
 use crate::{
     compare::{Observations, record},
-    context::Lane,
+    context::Checkout,
     error::Result,
     servers::{Isolation, Lookup},
     subtask::OWN,
@@ -25,7 +25,7 @@ const MAX_KEYS_PER_TABLE: usize = 50;
 const TABLES_PER_PACKET: usize = 100;
 const MAX_KEY_BYTES: usize = 2 << 10;
 
-pub(super) async fn run(lane: &mut Lane<'_>, tables: &mut BTreeMap<TableName, Followed>) -> Result<()> {
+pub(super) async fn run(checkout: &mut Checkout<'_>, tables: &mut BTreeMap<TableName, Followed>) -> Result<()> {
     let is_small = |table: &&mut Followed| {
         (1..=MAX_KEYS_PER_TABLE).contains(&table.pending.len())
             && table.pending.keys().map(Vec::len).sum::<usize>() <= MAX_KEY_BYTES
@@ -34,24 +34,24 @@ pub(super) async fn run(lane: &mut Lane<'_>, tables: &mut BTreeMap<TableName, Fo
     let mut small: Vec<&mut Followed> = tables.values_mut().filter(is_small).collect();
     if small.len() > 1 {
         for part in small.chunks_mut(TABLES_PER_PACKET) {
-            glance(lane, part).await?;
+            glance(checkout, part).await?;
         }
     }
     Ok(())
 }
 
 /// The steps of [`crate::compare::glance`], each for all tables at once.
-async fn glance(lane: &mut Lane<'_>, tables: &mut [&mut Followed]) -> Result<()> {
+async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Result<()> {
     let keys: Vec<Vec<Key>> = tables.iter().map(|table| table.pending.keys().cloned().collect()).collect();
     let plans = || tables.iter().map(|table| &table.comparison.plan).zip(&keys);
     let in_source: Vec<Lookup<'_>> = plans().map(|(plan, keys)| Lookup { reader: &plan.sources[0], keys }).collect();
     let in_target: Vec<Lookup<'_>> = plans().map(|(plan, keys)| Lookup { reader: &plan.target, keys }).collect();
-    let source = lane.servers.sources.get(OWN).await?;
+    let source = checkout.servers.sources.get(OWN).await?;
     source.set_isolation(Isolation::Uncommitted).await?;
     let uncommitted = source.look_up_all(&in_source).await?;
     source.set_isolation(Isolation::Committed).await?;
     let committed = source.look_up_all(&in_source).await?;
-    let target = lane.servers.target.look_up_all(&in_target).await?;
+    let target = checkout.servers.target.look_up_all(&in_target).await?;
     let reads = uncommitted.into_iter().zip(committed).zip(target);
     for ((table, keys), reads) in tables.iter_mut().zip(keys).zip(reads) {
         let ((Some(uncommitted), Some(committed)), Some(target)) = reads else { continue };

@@ -21,7 +21,7 @@ use dm_validation::{
 use crate::{
     catalog::Comparison,
     compare::{Observations, count_detachments, read_source, record, verify_premises, window::Window},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     hold::{Hold, RepairTarget},
     servers::Isolation,
@@ -49,7 +49,7 @@ struct SourceRow {
 impl<'a> Batch<'a> {
     /// The result is valid for as long as the hold lasts.
     pub(super) async fn observe(
-        lane: &mut Lane<'_>,
+        checkout: &mut Checkout<'_>,
         comparison: &'a Comparison,
         target: &RepairTarget,
         keys: &[Key],
@@ -57,19 +57,19 @@ impl<'a> Batch<'a> {
         let seen = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
         let mut batch =
             Self { comparison, seen, rows: BTreeMap::new(), hashes: BTreeMap::new(), unlogged: Unlogged::Nothing };
-        let n_detachments = count_detachments(lane, comparison).await?;
+        let n_detachments = count_detachments(checkout, comparison).await?;
         let (mut window, mut hold, plan) = (Window::default(), None, &comparison.plan);
         for step in STEPS {
             match step {
-                RepairStep::OpenWindow => window = Window::open(lane, comparison).await?,
+                RepairStep::OpenWindow => window = Window::open(checkout, comparison).await?,
                 RepairStep::ReadUncommitted => {
-                    let found = read_source(lane, comparison, keys, Isolation::Uncommitted).await?;
+                    let found = read_source(checkout, comparison, keys, Isolation::Uncommitted).await?;
                     record(&mut batch.seen, found, |seen, found| seen.uncommitted = found);
                 }
-                RepairStep::ReadSource => batch.read_rows(lane, target, keys).await?,
+                RepairStep::ReadSource => batch.read_rows(checkout, target, keys).await?,
                 RepairStep::AwaitReplication => {
                     for source_idx in comparison.source_idxs() {
-                        lane.await_replication(source_idx).await?;
+                        checkout.await_replication(source_idx).await?;
                     }
                 }
                 RepairStep::Hold => {
@@ -77,21 +77,21 @@ impl<'a> Batch<'a> {
                         Hold::acquire(target).await.ok_or_else(|| Error::Waiting("replication to pause".to_owned()))?,
                     )
                 }
-                RepairStep::ReadTarget => batch.read_target(lane, keys).await?,
+                RepairStep::ReadTarget => batch.read_target(checkout, keys).await?,
                 RepairStep::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {
                 }
                 RepairStep::RereadSource => {
                     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-                        let found = read_source(lane, comparison, keys, isolation).await?;
+                        let found = read_source(checkout, comparison, keys, isolation).await?;
                         record(&mut batch.seen, found, |seen, found| seen.on_reread(&found));
                     }
                 }
-                RepairStep::ReadWindow => batch.unlogged = window.read(lane, comparison, &mut batch.seen).await?,
+                RepairStep::ReadWindow => batch.unlogged = window.read(checkout, comparison, &mut batch.seen).await?,
             }
         }
         // Fails if the servers, the table definitions or the set of shards have changed during the reads.
-        Box::pin(verify_premises(lane, comparison, true)).await?;
-        if count_detachments(lane, comparison).await? != n_detachments {
+        Box::pin(verify_premises(checkout, comparison, true)).await?;
+        if count_detachments(checkout, comparison).await? != n_detachments {
             return Err(Error::Stale);
         }
         Ok((batch, hold.expect("invariant: the steps include the hold")))
@@ -133,10 +133,10 @@ impl<'a> Batch<'a> {
     }
 
     /// Reads rows back, and returns the keys under which the target has what the source had.
-    pub(super) async fn equal_keys(&self, lane: &mut Lane<'_>, keys: &[Key]) -> Result<BTreeSet<Key>> {
+    pub(super) async fn equal_keys(&self, checkout: &mut Checkout<'_>, keys: &[Key]) -> Result<BTreeSet<Key>> {
         let mut found: BTreeMap<Key, Found> = BTreeMap::new();
         let add = |row: &Row| found.entry(row.key().to_vec()).or_default().add(row);
-        lane.servers.target.look_up(&self.comparison.plan.target, keys, add).await?;
+        checkout.servers.target.look_up(&self.comparison.plan.target, keys, add).await?;
         Ok(keys
             .iter()
             .filter(|key| found.remove(*key).unwrap_or_default() == self.seen[*key].source)
@@ -144,7 +144,7 @@ impl<'a> Batch<'a> {
             .collect())
     }
 
-    async fn read_target(&mut self, lane: &mut Lane<'_>, keys: &[Key]) -> Result<()> {
+    async fn read_target(&mut self, checkout: &mut Checkout<'_>, keys: &[Key]) -> Result<()> {
         let reader = &self.comparison.plan.target;
         let take = |row: &Row, selected: &[Option<&[u8]>]| {
             let (Some(seen), [hash]) = (self.seen.get_mut(row.key()), selected) else { return };
@@ -152,11 +152,11 @@ impl<'a> Batch<'a> {
             let hash = String::from_utf8_lossy(hash.unwrap_or_default()).into_owned();
             self.hashes.entry(row.key().to_vec()).or_default().insert(hash);
         };
-        lane.servers.target.look_up_with(reader, (reader.key_hash().as_str(), 1), keys, take).await
+        checkout.servers.target.look_up_with(reader, (reader.key_hash().as_str(), 1), keys, take).await
     }
 
     /// One SELECT returns each row both as it is compared and as it is copied, so both are the same version.
-    async fn read_rows(&mut self, lane: &mut Lane<'_>, target: &RepairTarget, keys: &[Key]) -> Result<()> {
+    async fn read_rows(&mut self, checkout: &mut Checkout<'_>, target: &RepairTarget, keys: &[Key]) -> Result<()> {
         let Comparison { shards, plan, .. } = self.comparison;
         for (shard, reader) in shards.iter().zip(&plan.sources) {
             let copy = Copy::build(&Spec {
@@ -178,7 +178,7 @@ impl<'a> Batch<'a> {
             if reader.lookup_query(keys).is_none() {
                 continue;
             }
-            let source = lane.servers.sources.get(shard.source_idx).await?;
+            let source = checkout.servers.sources.get(shard.source_idx).await?;
             source.set_isolation(Isolation::Committed).await?;
             let take = |row: &Row, copied: &[Option<&[u8]>]| {
                 let Some(seen) = self.seen.get_mut(row.key()) else { return };

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{CHUNK_BYTES, CHUNK_ROWS, notes};
 use crate::{
     catalog::{Comparison, Entry},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     job::{EqualTable, Event, Job},
     servers::{Connection, Isolation, Servers},
@@ -36,13 +36,13 @@ pub(crate) fn fits(bundle: &[Arc<Entry>], entry: &Entry) -> bool {
 }
 
 pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
-    let mut lane = job.context.scan_lane().await?;
-    let comparisons = limited(plan(&mut lane, &entries)).await?;
-    let Servers { sources, target } = &mut lane.servers;
+    let mut checkout = job.context.check_out_for_scan().await?;
+    let comparisons = limited(plan(&mut checkout, &entries)).await?;
+    let Servers { sources, target } = &mut checkout.servers;
     let source = sources.scanned(OWN, job.began_at).await?;
     let (in_source, in_target) = comparisons.iter().map(|it| (&it.plan.sources[0], &it.plan.target)).unzip();
     let (of_source, of_target) = tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
-    lane.release();
+    checkout.release();
     let mut equal = Vec::new();
     for (comparison, sums) in comparisons.iter().zip(of_source.into_iter().zip(of_target)) {
         if let (Some(source), Some(target)) = sums
@@ -58,13 +58,13 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
 }
 
 /// The comparisons of those tables whose columns can all be compared.
-async fn plan(lane: &mut Lane<'_>, entries: &[Arc<Entry>]) -> Result<Vec<Arc<Comparison>>> {
-    let (source, target) = (lane.servers.sources.get(OWN).await?, &mut lane.servers.target);
+async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec<Arc<Comparison>>> {
+    let (source, target) = (checkout.servers.sources.get(OWN).await?, &mut checkout.servers.target);
     let (names, targets): (Vec<_>, Vec<_>) = entries.iter().map(|it| (&it.shard.name, &it.shard.target)).unzip();
     let (of_source, of_target) = tokio::try_join!(source.create_tables(&names), target.create_tables(&targets))?;
     let planned = entries.iter().zip(of_source).zip(of_target).filter_map(|((entry, of_source), of_target)| {
         let (shards, target) = (vec![entry.shard.clone()], (target.facts(), of_target.as_deref()));
-        entry.plan_from(Scope::Table, (shards, &[of_source?]), target, &lane.context.subtask).ok()
+        entry.plan_from(Scope::Table, (shards, &[of_source?]), target, &checkout.context.subtask).ok()
     });
     Ok(planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect())
 }

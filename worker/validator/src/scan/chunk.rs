@@ -15,7 +15,7 @@ use dm_validation::{
 use crate::{
     catalog::Comparison,
     compare::{MAX_KEYS, glance, judge},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     job::Job,
     servers::{Connection, Servers, Sources},
@@ -38,17 +38,17 @@ enum Rows<'a> {
 
 /// Returns the number of source rows.
 pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, chunk: Chunk) -> Result<u64> {
-    let mut lane = job.context.scan_lane().await?;
-    let [source, target] = read(&job, &mut lane.servers, &comparison, &pass, &chunk, None).await?;
+    let mut checkout = job.context.check_out_for_scan().await?;
+    let [source, target] = read(&job, &mut checkout.servers, &comparison, &pass, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
-        settle(&job, &mut lane, &comparison, suspects).await?;
+        settle(&job, &mut checkout, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
-            let [source, target] = read(&job, &mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
-            settle(&job, &mut lane, &comparison, source.suspects(&target).unwrap_or_default()).await?;
+            let [source, target] = read(&job, &mut checkout.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
+            settle(&job, &mut checkout, &comparison, source.suspects(&target).unwrap_or_default()).await?;
         }
     }
-    lane.release();
+    checkout.release();
     Ok(source.n_rows())
 }
 
@@ -117,7 +117,7 @@ async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &
 /// For those that still mismatch, `judge` rules out replication lag and reports the differences.
 async fn settle(
     job: &Job,
-    lane: &mut Lane<'_>,
+    checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     suspects: Vec<(Key, [bool; 2])>,
 ) -> Result<()> {
@@ -125,16 +125,16 @@ async fn settle(
     let suspects: Vec<Key> =
         suspects.into_iter().filter(|(_, sides)| plan.covers(*sides)).map(|(key, _)| key).collect();
     for batch in suspects.chunks(MAX_KEYS) {
-        let seen = glance(lane, comparison, batch).await?;
+        let seen = glance(checkout, comparison, batch).await?;
         let mut keys: Vec<Key> = seen.into_iter().filter(|(_, seen)| !seen.matches(plan)).map(|(key, _)| key).collect();
         for attempt in 0.. {
             match attempt {
                 _ if keys.is_empty() => break,
                 0 => {}
                 MAX_ATTEMPTS => return Err(Error::Waiting(format!("transactions on {} to end", comparison.name()))),
-                _ => lane.pause().await,
+                _ => checkout.pause().await,
             }
-            let outcomes = judge(job, lane, comparison, &keys).await?;
+            let outcomes = judge(job, checkout, comparison, &keys).await?;
             keys = outcomes.into_iter().filter(|(_, it)| *it == Outcome::Undecided).map(|(key, _)| key).collect();
         }
     }

@@ -16,7 +16,7 @@ use dm_validation::{
 use crate::{
     catalog::{Comparison, Entry},
     compare::{MAX_KEYS, count_detachments, glance},
-    context::Lane,
+    context::Checkout,
     error::{Error, Result},
     job::{Event, Job},
 };
@@ -51,8 +51,8 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
     let mut obsolete = Vec::new();
     for (scope, open) in [(entry.own_scope(), own), (Scope::AllShards, of_group)] {
         for batch in open.chunks(MAX_KEYS) {
-            let mut lane = job.context.scan_lane().await?;
-            let Ok(comparison) = entry.plan(scope, &job.context.subtask, &mut lane.servers).await? else { break };
+            let mut checkout = job.context.check_out_for_scan().await?;
+            let Ok(comparison) = entry.plan(scope, &job.context.subtask, &mut checkout.servers).await? else { break };
             let mut ids: BTreeMap<Key, u64> = BTreeMap::new();
             for stored in batch {
                 match comparison.plan.pack_key(&stored.difference.key) {
@@ -61,7 +61,7 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
                 }
             }
             let keys: Vec<Key> = ids.keys().cloned().collect();
-            let seen = glance(&mut lane, &comparison, &keys).await?;
+            let seen = glance(&mut checkout, &comparison, &keys).await?;
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
             // If a source now has the key of an extra row, that row may be blocking the source's INSERT.
             let may_block = |key: &Key, id: u64| {
@@ -69,12 +69,12 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
                     && batch.iter().any(|it| it.id == id && it.difference.kind == DifferenceKind::Extra)
             };
             if ids.iter().any(|(key, id)| may_block(key, *id)) {
-                match Box::pin(await_shards(&mut lane, &comparison)).await {
+                match Box::pin(await_shards(&mut checkout, &comparison)).await {
                     Err(Error::Waiting(_) | Error::Stale) => ids.retain(|key, id| !may_block(key, *id)),
                     applied => applied?,
                 }
             }
-            lane.release();
+            checkout.release();
             job.send(Event::Resolved(ids.into_values().collect(), "a later comparison found the rows equal")).await;
         }
     }
@@ -82,10 +82,10 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
 }
 
 /// Waits until the target has all changes that the shards have by now. Fails if one of them is or gets detached.
-async fn await_shards(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<()> {
-    let n_detachments = count_detachments(lane, comparison).await?;
+async fn await_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<()> {
+    let n_detachments = count_detachments(checkout, comparison).await?;
     for source_idx in comparison.source_idxs() {
-        lane.await_replication(source_idx).await?;
+        checkout.await_replication(source_idx).await?;
     }
-    if count_detachments(lane, comparison).await? == n_detachments { Ok(()) } else { Err(Error::Stale) }
+    if count_detachments(checkout, comparison).await? == n_detachments { Ok(()) } else { Err(Error::Stale) }
 }

@@ -26,11 +26,11 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     } else {
         ui::command(&format!("dmctl explain {}", shell_word(task.name)))
     };
-    let body = html! { @for it in listing.page(&shown) { (lane(it, setup, past)) } (listing.pager(shown.len())) };
+    let body = html! { @for it in listing.page(&shown) { (pipeline(it, setup, past)) } (listing.pager(shown.len())) };
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
-fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
+fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let (source, sync) = (&subtask.source.source, subtask.sync());
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
@@ -54,7 +54,7 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
         }
     };
     html! {
-        div.lane data-key=(source) data-source=(source) data-cause=(explanation.cause) {
+        div.pipeline data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
                 (node(Component::Source, &name_of(setup.servers.sources.get(source), source), html! {
                     (source) " at " (setup.sources.get(source).map_or("", String::as_str))

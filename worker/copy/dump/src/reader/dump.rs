@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::reader::{
     error::Error,
     file::{Files, blocking},
-    survey::Survey,
+    inspection::Inspection,
 };
 
 /// The files of a dump.
@@ -75,12 +75,12 @@ impl Dump {
         Ok(Self { files: Files::new(storage, CancellationToken::new()), listing, size_bytes, options, n_threads })
     }
 
-    /// The bytes that the survey has read and the size of all files, both as stored.
+    /// The bytes that the inspection has read and the size of all files, both as stored.
     pub fn progress(&self) -> (u64, u64) {
         (self.files.n_bytes_read.load(Ordering::Relaxed), self.size_bytes)
     }
 
-    /// Makes the survey return [`Error::Interrupted`] soon.
+    /// Makes the inspection return [`Error::Interrupted`] soon.
     pub(crate) fn interrupt(&self) {
         self.files.cancel.cancel();
     }
@@ -89,22 +89,22 @@ impl Dump {
     /// threads.
     ///
     /// # Errors
-    /// The dump is unreadable, damaged, incomplete or unsupported. `survey` then has what was read before.
-    pub async fn survey(&self, survey: &mut Survey) -> Result<(), Error> {
+    /// The dump is unreadable, damaged, incomplete or unsupported. `inspection` then has what was read before.
+    pub async fn inspect(&self, inspection: &mut Inspection) -> Result<(), Error> {
         let _stop_threads = self.files.cancel.clone().drop_guard();
         let Listing { metadata, tables, data, has_other_objects, .. } = &self.listing;
-        survey.contents.has_other_objects = *has_other_objects;
-        survey.position_file = metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
+        inspection.contents.has_other_objects = *has_other_objects;
+        inspection.position_file = metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
         match metadata {
-            Some(file) => self.survey_folder(self.read_metadata(file).await?, survey).await?,
+            Some(file) => self.inspect_folder(self.read_metadata(file).await?, inspection).await?,
             None if !tables.is_empty() => return Err(Error::NoMetadata(self.files.storage.to_string())),
             None => {
                 let jobs = data.iter().map(|file| Job::new(file, Scope::default())).collect();
-                self.scan_all(jobs, &self.options, survey, |_, _| Ok(())).await?;
-                survey.has_all_tables = true;
+                self.scan_all(jobs, &self.options, inspection, |_, _| Ok(())).await?;
+                inspection.has_all_tables = true;
             }
         }
-        if survey.contents.tables.is_empty() { Err(Error::NoTables(self.files.storage.to_string())) } else { Ok(()) }
+        if inspection.contents.tables.is_empty() { Err(Error::NoTables(self.files.storage.to_string())) } else { Ok(()) }
     }
 
     async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {
@@ -118,32 +118,32 @@ impl Dump {
         Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
     }
 
-    async fn survey_folder(&self, metadata: Metadata, survey: &mut Survey) -> Result<(), Error> {
+    async fn inspect_folder(&self, metadata: Metadata, inspection: &mut Inspection) -> Result<(), Error> {
         let options = Options { may_be_dumpling: !metadata.is_ini, ..self.options.clone() };
-        survey.contents.has_exact_floats = metadata.has_exact_floats;
-        survey.metadata = Some(metadata.clone());
+        inspection.contents.has_exact_floats = metadata.has_exact_floats;
+        inspection.metadata = Some(metadata.clone());
         metadata.manifest.check_files(&self.listing, &*options.includes)?;
-        let tables = self.read_definitions(&options, survey).await?;
-        survey.has_all_tables = true;
+        let tables = self.read_definitions(&options, inspection).await?;
+        inspection.has_all_tables = true;
         let mut jobs = Vec::new();
         for (key, file) in &self.listing.data {
             let prefix = self.listing.table_of(key).ok_or_else(|| FileDefect::NoDefinition.at(file, 0))?;
             let Some(name) = tables.get(prefix) else { continue };
-            let table = survey.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
+            let table = inspection.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
             let scope = Scope { database: Some(name.schema.clone()), table, may_be_empty: may_be_empty(key, prefix) };
             jobs.push(Job::new((key, file), scope));
         }
         let scanned: Vec<String> = jobs.iter().map(|job| job.file.clone()).collect();
-        self.scan_all(jobs, &options, survey, |_, _| Ok(())).await?;
-        metadata.manifest.check_rows(&scanned, &survey.contents.segments)?;
-        check_row_counts(&metadata, &tables, &survey.contents)
+        self.scan_all(jobs, &options, inspection, |_, _| Ok(())).await?;
+        metadata.manifest.check_rows(&scanned, &inspection.contents.segments)?;
+        check_row_counts(&metadata, &tables, &inspection.contents)
     }
 
     /// Returns the included tables by the prefix of their files.
     async fn read_definitions(
         &self,
         options: &Options,
-        survey: &mut Survey,
+        inspection: &mut Inspection,
     ) -> Result<BTreeMap<String, TableName>, Error> {
         const NO_CREATE: FileDefect = FileDefect::Truncated("its CREATE statement");
         let (mut databases, mut tables) = (BTreeMap::new(), BTreeMap::new());
@@ -152,7 +152,7 @@ impl Dump {
             databases.insert(prefix, found.databases.keys().next().ok_or(NO_CREATE)?.clone());
             Ok(())
         };
-        self.scan_all(jobs, options, survey, on_database).await?;
+        self.scan_all(jobs, options, inspection, on_database).await?;
         let scope = |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
         let jobs = self.listing.tables.iter().map(|file| Job::new(file, scope(file.0))).collect();
         let on_table = |prefix, found: &Contents| {
@@ -163,22 +163,22 @@ impl Dump {
                 Ok(())
             }
         };
-        self.scan_all(jobs, options, survey, on_table).await?;
+        self.scan_all(jobs, options, inspection, on_table).await?;
         Ok(tables)
     }
 
-    /// Scans files concurrently. `inspect` gets the key and the contents of each before they are added to `survey`.
+    /// Scans files concurrently. `on_file` gets the key and the contents of each before they are added to `inspection`.
     async fn scan_all(
         &self,
         jobs: Vec<Job>,
         options: &Options,
-        survey: &mut Survey,
-        mut inspect: impl FnMut(String, &Contents) -> Result<(), FileDefect>,
+        inspection: &mut Inspection,
+        mut on_file: impl FnMut(String, &Contents) -> Result<(), FileDefect>,
     ) -> Result<(), Error> {
         let mut scans = stream::iter(jobs).map(|job| self.scan(job, options.clone())).buffer_unordered(self.n_threads);
         while let Some(scanned) = scans.next().await {
             let (job, found, result) = scanned?;
-            let added = inspect(job.key, &found).and(survey.contents.merge(found));
+            let added = on_file(job.key, &found).and(inspection.contents.merge(found));
             result?;
             added.map_err(|problem| problem.at(&job.file, 0))?;
         }

@@ -1,4 +1,4 @@
-//! Fetches the segments of one file, and verifies that they are unchanged since the survey.
+//! Fetches the segments of one file, and verifies that they are unchanged since the inspection.
 
 use std::io::{self, Read};
 

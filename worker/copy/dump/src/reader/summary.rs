@@ -10,7 +10,7 @@ use dm_model::{
     error::Report,
 };
 
-use crate::reader::{Dump, Error, Survey};
+use crate::reader::{Dump, Error, Inspection};
 
 const READ_LIMIT: Duration = Duration::from_secs(10);
 /// The process has more important work than a precheck.
@@ -19,10 +19,10 @@ const WORKER_CHECKS: &str = "The worker checks the whole dump before it writes t
 
 /// Reads the subtask's dump for up to ten seconds, within [`Limits::of_precheck`]. `flavor` is the source's.
 pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
-    let (mut survey, mut summary) = (Survey::default(), Summary::default());
+    let (mut inspection, mut summary) = (Inspection::default(), Summary::default());
     let report = |error: Error| Report::of(&error, error.retry());
     let is_folder = matches!(subtask.load.address(), Ok(Address::Folder(_)));
-    match read(subtask, &mut survey).await {
+    match read(subtask, &mut inspection).await {
         Ok(()) => {}
         Err(Error::Interrupted | Error::File(dm_dumpfile::Error { problem: FileDefect::TooLong(_), .. })) => {
             let text = "the dump or one of its rows is large, so the precheck has read only a part of it";
@@ -32,14 +32,14 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
         Err(error @ Error::NotFound(_)) if is_folder => summary.unreachable = Some(report(error)),
         Err(error) => summary.errors.push(report(error)),
     }
-    if survey.has_all_tables {
-        match survey.start(subtask, flavor) {
+    if inspection.has_all_tables {
+        match inspection.start(subtask, flavor) {
             Ok(start) => summary.start = Some(start),
             Err(error) => summary.errors.push(report(error)),
         }
     }
-    summary.notices.extend(notices(&survey));
-    let Survey { contents, has_all_tables, .. } = survey;
+    summary.notices.extend(notices(&inspection));
+    let Inspection { contents, has_all_tables, .. } = inspection;
     Summary {
         databases: contents.databases.keys().map(|name| (name.clone(), contents.create_database_sql(name))).collect(),
         tables: contents.tables.into_iter().map(|(name, table)| (name, table.create_sql.clone())).collect(),
@@ -48,9 +48,9 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     }
 }
 
-async fn read(subtask: &SubtaskConfig, survey: &mut Survey) -> Result<(), Error> {
+async fn read(subtask: &SubtaskConfig, inspection: &mut Inspection) -> Result<(), Error> {
     let dump = Dump::open(subtask, N_THREADS, Limits::of_precheck()).await?;
-    let mut reading = Box::pin(dump.survey(survey));
+    let mut reading = Box::pin(dump.inspect(inspection));
     tokio::select! {
         read = &mut reading => return read,
         () = tokio::time::sleep(READ_LIMIT) => dump.interrupt(),
@@ -58,7 +58,7 @@ async fn read(subtask: &SubtaskConfig, survey: &mut Survey) -> Result<(), Error>
     reading.await
 }
 
-fn notices(survey: &Survey) -> Vec<Notice> {
+fn notices(inspection: &Inspection) -> Vec<Notice> {
     const OBJECTS: (&str, &str) = (
         "the dump has objects that are not loaded, such as views, triggers or stored routines",
         "Create them in the target after the migration.",
@@ -67,9 +67,9 @@ fn notices(survey: &Survey) -> Vec<Notice> {
         "tables have empty data files, and the dump records no row counts",
         "Unless mydumper ran with --build-empty-files, these files are truncated: copy them again.",
     );
-    let contents = &survey.contents;
+    let contents = &inspection.contents;
     let losses = contents.losses().into_iter().map(|(loss, tables)| notice(loss.explanation(), tables));
-    let has_counts = survey.metadata.as_ref().is_some_and(|metadata| !metadata.n_rows.is_empty());
+    let has_counts = inspection.metadata.as_ref().is_some_and(|metadata| !metadata.n_rows.is_empty());
     let empty = Some(&contents.with_empty_files).filter(|tables| !tables.is_empty() && !has_counts);
     let objects = contents.has_other_objects.then(|| notice(OBJECTS, []));
     losses.chain(empty.map(|tables| notice(EMPTY_FILES, tables))).chain(objects).collect()

@@ -12,7 +12,7 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Error, Method, TableSurvey, TargetKind, parents},
+    table_copy::{DueTable, EmptyTarget, Error, Method, CopyConditions, TargetKind, parents},
     table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
@@ -24,7 +24,7 @@ use super::{CopyJob, TableCopyPlan, failed, table_defs::TableDefReader};
 use crate::sharing;
 
 impl CopyJob {
-    pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, EarlyEnd> {
+    pub(super) async fn plan_tables(&self) -> Result<Vec<TableCopyPlan>, EarlyEnd> {
         let (config, fence) = (&self.config, &self.ownership.target);
         let listed = self.source_tables().await?;
         let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
@@ -60,7 +60,7 @@ impl CopyJob {
             if kind == TargetKind::Unmarked {
                 self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty)).await?;
             }
-            let found = TableSurvey {
+            let found = CopyConditions {
                 kind,
                 source: source.as_ref(),
                 target: there.as_ref(),

@@ -30,9 +30,9 @@ use crate::{
     },
 };
 
-/// The result of [`survey`].
+/// The result of [`assess`].
 #[derive(Debug)]
-pub struct Survey {
+pub struct Assessment {
     /// [`Topic::Writers`].
     pub item: Item,
     /// One for each source. They must not be imposed if `item` has a fatal finding.
@@ -41,9 +41,9 @@ pub struct Survey {
     doomed: BTreeSet<u64>,
 }
 
-impl Survey {
+impl Assessment {
     /// Names the sessions that the block would end, and that are not among the `proxied` connection IDs. The proxies must
-    /// have listed these after the survey: a session that exists both before and after their census cannot have missed it.
+    /// have listed these after the assessment: a session that exists both before and after their census cannot have missed it.
     ///
     /// # Errors
     /// The source does not answer.
@@ -73,7 +73,7 @@ struct Site<'a> {
 ///
 /// # Errors
 /// A server does not answer. Everything else is a finding.
-pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse: bool) -> Result<Survey> {
+pub async fn assess(migration: &Migration, inventory: &Inventory, starts_reverse: bool) -> Result<Assessment> {
     let shards = inventory.tables.values().flat_map(|table| &table.shards);
     let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
     let mut servers = connect_all(migration).await?;
@@ -121,7 +121,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
         findings
             .extend((!names.is_empty()).then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
     }
-    Ok(Survey { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
+    Ok(Assessment { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
 }
 
 /// What keeps the application from writing to the target: what is still in force of `inherited`, and `read_only` if it is
@@ -129,7 +129,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
 ///
 /// # Errors
 /// The target does not answer, or DM's user may not read its accounts although `inherited` has some.
-pub async fn survey_target(
+pub async fn assess_target(
     migration: &Migration,
     mut inherited: Vec<Restriction>,
 ) -> Result<(Vec<Restriction>, Vec<Finding>)> {

@@ -9,18 +9,18 @@ use dm_model::{BinlogPosition, Flavor, Location, dump::Start};
 
 use crate::reader::error::Error;
 
-/// Filled by [`Dump::survey`](crate::reader::Dump::survey).
+/// Filled by [`Dump::inspect`](crate::reader::Dump::inspect).
 #[derive(Debug, Default)]
-pub struct Survey {
+pub struct Inspection {
     pub contents: Contents,
-    /// All definitions and the position were read, even if the survey ended early.
+    /// All definitions and the position were read, even if the inspection ended early.
     pub has_all_tables: bool,
     pub(crate) metadata: Option<Metadata>,
     /// The file that should have the position.
     pub(crate) position_file: String,
 }
 
-impl Survey {
+impl Inspection {
     /// The dump's position or, if it has none, the task's `meta`.
     ///
     /// # Errors

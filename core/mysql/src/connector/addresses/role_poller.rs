@@ -28,7 +28,7 @@ const DOING: &str = "read the server's role";
 
 /// The latest answers of all addresses of a database. Dropping it closes its connections.
 #[derive(Debug)]
-pub struct Survey {
+pub struct RolePoller {
     db: DbConfig,
     servers: Vec<Server>,
     requests: JoinSet<(usize, Result<ProbedServer>)>,
@@ -55,7 +55,7 @@ struct ProbedServer {
     member: Member,
 }
 
-impl Survey {
+impl RolePoller {
     /// Connects to nothing yet.
     pub fn new(db: &DbConfig) -> Self {
         let servers = db.servers().into_iter().map(|config| Server { config, state: State::New }).collect();

@@ -24,7 +24,7 @@ use crate::{
 const MAX_PREPARED_XA: usize = 4_096;
 
 /// Removes the entry when it is dropped.
-pub(crate) struct Ticket {
+pub(crate) struct Registration {
     pub(crate) shared: Arc<Shared>,
     key: u64,
     signal: Arc<Signal>,
@@ -38,7 +38,7 @@ pub(crate) struct Round {
     pub(crate) programs: Arc<Programs>,
 }
 
-impl Ticket {
+impl Registration {
     /// Waits until logins are allowed, and returns the side for this one. Cancel-safe.
     pub(crate) async fn admit(shared: &Arc<Shared>, address: SocketAddr) -> (Self, Side) {
         loop {
@@ -196,7 +196,7 @@ fn id_mask(side: Side) -> u32 {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut registry = self.shared.lock();
         for id in registry.entries.remove(&self.key).into_iter().flat_map(|entry| entry.announced_ids) {

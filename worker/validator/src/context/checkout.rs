@@ -1,7 +1,7 @@
 //! The connections for one piece of a job's work, and the account of the time that it takes.
 //!
-//! The time for which a job has a lane is charged to the budget, and the next piece is delayed in proportion. The
-//! budget is meant to limit the load on the servers, so the lane deducts the time that causes none: network latency,
+//! The time for which a job has a checkout is charged to the budget, and the next piece is delayed in proportion. The
+//! budget is meant to limit the load on the servers, so the checkout deducts the time that causes none: network latency,
 //! pauses, and waits for replication.
 
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::{error::Result, pace::Turn, servers::Servers};
 /// The time that a transaction gets to finish before its rows are compared again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Connections to the sources and the target, with the permission to use them.
+/// Connections to the sources and the target, checked out of the pool for one piece of work.
 ///
-/// A lane that is dropped closes its connections, because an error or a cancellation may have left a result half read.
+/// A checkout that is dropped closes its connections, because an error or a cancellation may have left a result half read.
 /// A job that has finished its piece calls [`release`](Self::release) instead.
-pub(crate) struct Lane<'a> {
+pub(crate) struct Checkout<'a> {
     pub(crate) context: &'a Context,
     pub(crate) servers: Servers,
     /// Measures the time that is charged to the budget.
@@ -30,7 +30,7 @@ pub(crate) struct Lane<'a> {
     _permit: Option<SemaphorePermit<'a>>,
 }
 
-impl<'a> Lane<'a> {
+impl<'a> Checkout<'a> {
     pub(super) fn new(context: &'a Context, servers: Servers, turn: Turn, permit: Option<SemaphorePermit<'a>>) -> Self {
         Self { context, servers, turn, _permit: permit }
     }
