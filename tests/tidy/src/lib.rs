@@ -6,6 +6,7 @@ pub mod code_map;
 pub mod dependencies;
 pub mod folders;
 pub mod import_cycles;
+mod outline;
 pub mod sizes;
 pub mod stored_names;
 pub mod tree;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use syn::{spanned::Spanned, visit::Visit};
 
-use crate::tree::Source;
+use crate::{outline, tree::Source};
 
 /// Sizes of everything outside tests.
 #[derive(Debug, Clone, Default)]
@@ -57,8 +57,8 @@ pub fn measure(sources: &[Source]) -> Sizes {
         sizes.n_test_lines += n_lines - n_prod;
         let name = source.path.display().to_string();
         sizes.file_lines.push((n_prod, name.clone()));
-        if let Ok(file) = syn::parse_file(&source.text) {
-            Functions { file: &name, out: &mut sizes.fn_lines }.visit_file(&file);
+        for item in outline::parse(&source.text) {
+            Functions { file: &name, out: &mut sizes.fn_lines }.visit_item(&item);
         }
     }
     sizes.file_lines.sort();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use syn::{ImplItem, Item, ItemImpl, Type};
 
-use crate::tree::Source;
+use crate::{outline, tree::Source};
 
 const MAX_METHODS: usize = 60;
 const MAX_FIELDS: usize = 20;
@@ -17,21 +17,21 @@ const EXEMPT: &str = "Parser";
 
 /// The size of one type.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TypeSize {
+struct TypeSize {
     /// Associated functions of inherent `impl` blocks.
-    pub n_methods: usize,
-    pub n_fields: usize,
+    n_methods: usize,
+    n_fields: usize,
     /// Whether a method takes `&mut self`. Other structs are records, such as the keys of a configuration file.
-    pub holds_state: bool,
+    holds_state: bool,
 }
 
 /// The product's types by crate folder and name. Types of one crate that have the same name count as one.
-pub fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
+fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
     let mut types: BTreeMap<_, TypeSize> = BTreeMap::new();
     for source in sources.iter().filter(|source| is_product(source)) {
         let path = source.path.to_string_lossy();
         let key = |name: &syn::Ident| (path.split("/src/").next().unwrap_or_default().to_owned(), name.to_string());
-        for item in syn::parse_file(&source.text).into_iter().flat_map(|file| file.items) {
+        for item in outline::parse(&source.text) {
             if let Item::Struct(definition) = &item {
                 let size = types.entry(key(&definition.ident)).or_default();
                 size.n_fields = size.n_fields.max(definition.fields.len());

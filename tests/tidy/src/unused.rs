@@ -10,15 +10,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    mem,
     ops::RangeInclusive,
     path::{Path, PathBuf},
 };
 
-use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use syn::{Attribute, Ident, ImplItem, Item, Signature, Type, UseTree, Visibility, spanned::Spanned};
 
-use crate::tree::Source;
+use crate::{outline, tree::Source};
 
 /// The folder of each crate, with the folders of the crates that it depends on directly, also in tests.
 pub type Crates = BTreeMap<PathBuf, BTreeSet<PathBuf>>;
@@ -150,10 +149,8 @@ impl<'a> File<'a> {
             test_modules: Vec::new(),
         };
         let tokens: TokenStream = source.text.parse().unwrap_or_default();
-        if source.path.starts_with(folder.join("src"))
-            && let Ok(syntax) = syn::parse2::<syn::File>(without_bodies(tokens.clone()))
-        {
-            syntax.items.iter().for_each(|item| file.add_item(item));
+        if source.path.starts_with(folder.join("src")) {
+            outline::from_tokens(tokens.clone()).iter().for_each(|item| file.add_item(item));
         }
         file.add_mentions(tokens);
         file
@@ -258,25 +255,6 @@ impl<'a> File<'a> {
     fn mention(&mut self, name: String, span: proc_macro2::Span, form: Form) {
         self.mentions.push(Mention { name, line: span.start().line, form });
     }
-}
-
-/// Empties the bodies of functions, which would take most of the time to parse.
-fn without_bodies(tokens: TokenStream) -> TokenStream {
-    let mut is_function = false;
-    let outline = |token| match token {
-        TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => {
-            let content = if mem::take(&mut is_function) { TokenStream::new() } else { without_bodies(group.stream()) };
-            let mut outline = Group::new(Delimiter::Brace, content);
-            outline.set_span(group.span());
-            outline.into()
-        }
-        other => {
-            is_function |= matches!(&other, TokenTree::Ident(word) if word == "fn");
-            is_function &= !is_punct(Some(&other), ';');
-            other
-        }
-    };
-    tokens.into_iter().map(outline).collect()
 }
 
 /// `None` if the identifier between these tokens is being defined, or is a field.

@@ -128,11 +128,6 @@ fn the_code_map_lists_the_crates() {
 #[test]
 fn types_and_folders_stay_small() {
     let sources = tree::sources(&root()).unwrap();
-    let mut types = Vec::from_iter(type_sizes::measure(&sources));
-    types.sort_by_key(|(_, size)| std::cmp::Reverse(size.n_methods));
-    for ((folder, name), size) in types.iter().take(6) {
-        println!("{folder}: {name}: {} methods, {} fields", size.n_methods, size.n_fields);
-    }
     let found = type_sizes::violations(&sources);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
