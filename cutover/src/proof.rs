@@ -2,7 +2,7 @@
 //! outage.
 //!
 //! Each source has a *validator* in its worker, which compares rows and stores its results in the target. In mode `full`
-//! it scans all tables (a *round*), compares every changed row, and reads the target's binlog for other writers. A
+//! it scans all tables (a *pass*), compares every changed row, and reads the target's binlog for other writers. A
 //! cutover makes it *urgent*: it then runs in that mode without a load limit, and reports promptly. This module reads
 //! those results, and no rows. An *idle* subtask is paused or finished; a worker compares it on request.
 
@@ -24,7 +24,7 @@ pub use self::{
     data::{Data, Effort, check},
     drain::Drain,
     lag::wait_until_applied,
-    urgency::{keep_urgent, request_round},
+    urgency::{keep_urgent, request_pass},
 };
 use crate::{Failure, Result, Source};
 
@@ -33,7 +33,7 @@ pub trait TaskStatus: Sync {
     /// The task's `query-status`. It is polled in the outage, so it must be local and cheap.
     fn status(&self) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
 
-    /// Has a worker complete the unfinished round of an idle subtask, or else a new one.
+    /// Has a worker complete the unfinished pass of an idle subtask, or else a new one.
     fn compare_idle(&self, source: &Source) -> impl Future<Output = Result<()>> + Send;
 }
 

@@ -51,7 +51,7 @@ impl DumpReader for Dumps<'_> {
     }
 }
 
-/// Compares all rows of a paused or finished subtask in a new round, and returns when the results are stored in the
+/// Compares all rows of a paused or finished subtask in a new pass, and returns when the results are stored in the
 /// target. The source must take no writes. There is no time limit as long as the worker answers pings.
 ///
 /// # Errors

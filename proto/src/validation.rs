@@ -147,9 +147,9 @@ fn comparison(status: &Status) -> pb::ValidationComparison {
     let tables = status.tables.unwrap_or_default();
     pb::ValidationComparison {
         verdict: ShownVerdict::from(status.verdict(None)).into(),
-        round: status.round,
-        finished_round: status.finished_round,
-        rows: status.n_round_rows,
+        round: status.pass,
+        finished_round: status.finished_pass,
+        rows: status.n_pass_rows,
         estimate_total_rows: status.n_estimated_rows,
         total_tables: tables.n_pending + tables.n_compared + tables.n_different + tables.n_not_compared,
         pending_tables: tables.n_pending,

@@ -260,7 +260,7 @@ async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> 
     pair.on_source(&["ALTER TABLE app.s_2 CHANGE v w BIGINT", "UPDATE app.s_2 SET w = 7"]).await?;
     has("SELECT MIN(w) < 0 AND MAX(w) = 7 AND COUNT(*) < 6000 FROM app.s").await?;
     task.dmctl("throttle t --copy-rows-per-second 0").await?;
-    task.until("the end of the validation", |it| it.finished_round > 0).await?;
+    task.until("the end of the validation", |it| it.finished_pass > 0).await?;
     ensure_merged(&pair, "id, w").await
 }
 
@@ -304,7 +304,7 @@ async fn partly_copied_shards_get_an_unsigned_key(mode: &str) -> Result<()> {
     .await?;
     has("SELECT MAX(v) < 0 AND COUNT(*) < 6000 FROM app.s").await?;
     task.dmctl("throttle t --copy-rows-per-second 0").await?;
-    task.until("the end of the validation", |it| it.finished_round > 0).await?;
+    task.until("the end of the validation", |it| it.finished_pass > 0).await?;
     ensure_merged(&pair, "id, v").await
 }
 

@@ -90,12 +90,12 @@ impl ValidatedTask {
         self.until("validation to catch up", |it| it.gap(Some(&end)).is_none()).await
     }
 
-    /// Begins a round and waits for its end.
-    pub async fn round(&self) -> Result<Status> {
+    /// Begins a pass and waits for its end.
+    pub async fn run_pass(&self) -> Result<Status> {
         self.dmctl("validation start t --mode full --again").await?;
-        let round = self.store.lock().await.settings().await?.min_round;
-        self.until("the end of a round", |it| {
-            it.min_round >= round && it.finished_round >= round && it.gap(None) != Some(Gap::TablesPending)
+        let pass = self.store.lock().await.settings().await?.min_pass;
+        self.until("the end of a pass", |it| {
+            it.min_pass >= pass && it.finished_pass >= pass && it.gap(None) != Some(Gap::TablesPending)
         })
         .await
     }

@@ -72,9 +72,9 @@ async fn copy_and_compare(
     task.dmctl("validation update t --budget 100%").await?;
     task.until("the new owner to lift the budget", |it| it.budget.percent() == 100).await?;
     let began = Instant::now();
-    let status = task.round().await?;
+    let status = task.run_pass().await?;
     let (comparison, peak_mb) = (began.elapsed(), process::peak_mb(pid));
-    ensure!(status.n_round_rows == n_rows, "the pass has not compared every row: {status:?}");
+    ensure!(status.n_pass_rows == n_rows, "the pass has not compared every row: {status:?}");
     writeln!(out, "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB")?;
     let ratio = Series::from_iter([comparison.div_duration_f64(copy)]);
     verdicts.add(format!("validation, {n_rows} rows: comparison time over copy time"), Goal::AtMost(0.5), "×", ratio);

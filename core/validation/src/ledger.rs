@@ -1,9 +1,9 @@
 //! Keeps the validator's [`Ledger`], in memory.
 //!
-//! A table keeps its result while a later round scans it again. It loses it when changes may have gone uncompared.
+//! A table keeps its result while a later pass scans it again. It loses it when changes may have gone uncompared.
 //!
 //! A *scan* compares all rows of a source table with the target. A *cursor* says where a scan resumes: the index of its
-//! pass over the table, and the last finished key. A `Pending` table has no result; a `Compared` one
+//! traversal of the table, and the last finished key. A `Pending` table has no result; a `Compared` one
 //! may still have single rows that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,13 +127,13 @@ impl Ledger {
         self.change(name, |table| (table.cursor, table.n_rows_scanned) = (cursor, table.n_rows_scanned + n_rows));
     }
 
-    /// Ends a scan that counts for `round`.
-    pub fn finish(&mut self, name: &TableName, round: u64, state: TableState, notes: Vec<String>) {
+    /// Ends a scan that counts for `pass`.
+    pub fn finish(&mut self, name: &TableName, pass: u64, state: TableState, notes: Vec<String>) {
         self.n_attempts.remove(name);
         let is_doubted = self.doubted.remove(name) && state == TableState::Compared;
         self.change(name, |table| {
             table.state = if is_doubted { TableState::Pending } else { state };
-            (table.round, table.notes, table.cursor) = (round, notes, None);
+            (table.pass, table.notes, table.cursor) = (pass, notes, None);
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) = (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
                 table.other_writer = table.scan_other_writer.take();
@@ -149,11 +149,11 @@ impl Ledger {
         (*count > MAX_DIFFERENCES).then(|| TableState::Different(format!("more than {MAX_DIFFERENCES} rows differ")))
     }
 
-    /// The tables to scan: first those without a result, then, if `round` is given, those with an older one. Stuck
+    /// The tables to scan: first those without a result, then, if `pass` is given, those with an older one. Stuck
     /// tables come last.
-    pub fn due(&self, round: Option<u64>) -> impl Iterator<Item = &TableName> {
+    pub fn due(&self, pass: Option<u64>) -> impl Iterator<Item = &TableName> {
         let pending = self.tables().filter(|it| it.state == TableState::Pending);
-        let old = self.tables().filter(move |it| it.state != TableState::Pending && Some(it.round) < round);
+        let old = self.tables().filter(move |it| it.state != TableState::Pending && Some(it.pass) < pass);
         let mut due: Vec<_> = pending.chain(old).map(|table| &table.source).collect();
         due.sort_by_key(|name| self.is_stuck(name));
         due.into_iter()
@@ -175,8 +175,8 @@ impl Ledger {
             }
         }
         (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);
-        status.n_round_rows =
-            self.tables().map(|it| if it.round < status.round { it.n_rows_scanned } else { it.n_rows }).sum();
+        status.n_pass_rows =
+            self.tables().map(|it| if it.pass < status.pass { it.n_rows_scanned } else { it.n_rows }).sum();
         status.oldest_comparison =
             self.tables().filter(|it| it.state == TableState::Compared).filter_map(|it| it.compared_at).min();
     }
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(ledger.begin_scan(&name, UnixMillis(2)), Some((1, None)));
         ledger.finish(&name, 1, TableState::Compared, Vec::new());
         assert!(ledger.tables().all(|it| (it.n_rows, it.compared_at) == (5, Some(UnixMillis(1)))));
-        assert_eq!([1, 2].map(|round| ledger.due(Some(round)).count()), [0, 1]);
+        assert_eq!([1, 2].map(|pass| ledger.due(Some(pass)).count()), [0, 1]);
     }
 
     #[test]

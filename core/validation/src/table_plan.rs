@@ -5,13 +5,13 @@
 //! The validator builds a plan from the current table definitions, and reads each table (*side*) through the plan's
 //! `Reader`.
 
-mod passes;
+mod traversals;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use dm_ddl::table::{Column, DataType, IndexOn};
 
-pub use self::passes::{Pass, Server};
+pub use self::traversals::{Traversal, Server};
 use crate::{
     ComparisonSide, literal,
     normal_form::NormalForm,
@@ -73,7 +73,7 @@ impl TablePlan {
             None => key
                 .iter()
                 .copied()
-                .filter(|name| !has_type(name, |it| !passes::has_ranges(it)))
+                .filter(|name| !has_type(name, |it| !traversals::has_ranges(it)))
                 .take(MAX_SEARCHED)
                 .collect(),
         };

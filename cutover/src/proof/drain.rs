@@ -51,7 +51,7 @@ impl Drain {
         for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
             if lag::is_idle(source, &task) && !migration.options.recompares {
                 migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
-                validator.store.request_round().await?;
+                validator.store.request_pass().await?;
                 cluster.compare_idle(source).await?;
             }
         }
@@ -107,7 +107,7 @@ async fn catch_up(proof: &mut Proof, migration: &Migration, cluster: &impl TaskS
 }
 
 /// Has each subtask compared whose results the wait has not vouched for: it is idle, and its source's binlog has moved
-/// since its last round began.
+/// since its last pass began.
 async fn complete_idle(
     proof: &mut Proof,
     migration: &Migration,
@@ -119,7 +119,7 @@ async fn complete_idle(
             continue;
         }
         migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
-        validator.store.request_round().await?;
+        validator.store.request_pass().await?;
         cluster.compare_idle(source).await?;
         validator.refresh(migration).await?;
         if let Some(missing) = validator.missing_scans(true) {

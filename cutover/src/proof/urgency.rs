@@ -30,9 +30,9 @@ pub async fn keep_urgent(migration: &Migration) -> Infallible {
 ///
 /// # Errors
 /// The target does not answer.
-pub async fn request_round(migration: &Migration) -> Result<()> {
+pub async fn request_pass(migration: &Migration) -> Result<()> {
     for source in &migration.sources {
-        Box::pin(ValidationStore::connect(&source.config)).await?.request_round().await?;
+        Box::pin(ValidationStore::connect(&source.config)).await?.request_pass().await?;
     }
     Ok(())
 }

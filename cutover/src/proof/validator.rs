@@ -18,8 +18,8 @@ pub(crate) struct Validator {
     pub(crate) store: ValidationStore,
     /// As of the last [`refresh`](Self::refresh), without the tables that `--skip` names in `n_pending` and `n_outdated`.
     pub(crate) status: Status,
-    /// Results of earlier rounds do not count.
-    min_round: u64,
+    /// Results of earlier passes do not count.
+    min_pass: u64,
     /// An earlier cutover has completed.
     pub(crate) is_cut_over: bool,
     /// By target table, the beginnings of the scans that another writer has outdated.
@@ -33,8 +33,8 @@ impl Validator {
     pub(crate) async fn connect(source: &Source) -> Result<Self> {
         let mut store = Box::pin(ValidationStore::connect(&source.config)).await?;
         let settings = store.settings().await?;
-        let (min_round, is_cut_over) = (settings.min_round, settings.is_cut_over);
-        Ok(Self { store, status: Status::default(), min_round, is_cut_over, outdated_scans: BTreeMap::new() })
+        let (min_pass, is_cut_over) = (settings.min_pass, settings.is_cut_over);
+        Ok(Self { store, status: Status::default(), min_pass, is_cut_over, outdated_scans: BTreeMap::new() })
     }
 
     /// Fails if somebody keeps writing to a target table, so that no scan of it will ever be current.
@@ -72,15 +72,15 @@ impl Validator {
     /// Which tables lack a current result, as a clause. Changed rows are left to [`missing_changes`].
     pub(crate) fn missing_scans(&self, is_idle: bool) -> Option<String> {
         let status = &self.status;
-        let is_last_round = is_idle && status.mode == Mode::Once;
-        if (status.mode != Mode::Full || status.is_stopped) && !is_last_round {
+        let is_last_pass = is_idle && status.mode == Mode::Once;
+        if (status.mode != Mode::Full || status.is_stopped) && !is_last_pass {
             return Some("validation is not running in mode `full`".to_owned());
         }
-        let Some(counts) = status.tables.filter(|_| status.min_round >= self.min_round) else {
+        let Some(counts) = status.tables.filter(|_| status.min_pass >= self.min_pass) else {
             return Some("the comparison has not begun".to_owned());
         };
         if counts.n_pending > 0 {
-            let (n_tables, n_rows, n_all) = (counts.n_pending, status.n_round_rows, status.n_estimated_rows);
+            let (n_tables, n_rows, n_all) = (counts.n_pending, status.n_pass_rows, status.n_estimated_rows);
             return Some(format!("tables are pending ({n_tables}), {n_rows} of about {n_all} rows are compared"));
         }
         let n_tables = status.n_outdated;

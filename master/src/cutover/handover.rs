@@ -74,7 +74,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         job.cancel.cancel();
     }
     if migration.options.recompares {
-        proof::request_round(migration).await?;
+        proof::request_pass(migration).await?;
     }
     let (evaluation, comparison) = if migration.options.rollback == Some(Method::Compare) {
         let progress = run.context.cutovers.waiting_for(&migration.task, run.id);

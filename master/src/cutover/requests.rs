@@ -111,7 +111,7 @@ pub(super) async fn dry_run(
     migration.options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
-        proof::request_round(&migration).await.map_err(failed)?;
+        proof::request_pass(&migration).await.map_err(failed)?;
     }
     let data = if rollback == Some(Method::Compare) {
         Some(Box::pin(Comparison::check(&status, &migration, progress.clone())).await.map(|(_, data)| data))

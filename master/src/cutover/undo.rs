@@ -63,7 +63,7 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
         Box::pin(write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
         run.mark_cut_over(false).await?;
         // The application may have written to the target.
-        proof::request_round(&run.migration).await?;
+        proof::request_pass(&run.migration).await?;
         restart(run, record).await?;
     }
     if cutover.has_entered(Step::HandOver) {

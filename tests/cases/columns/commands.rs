@@ -99,7 +99,7 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     let damage =
         "DELETE FROM users WHERE id = 1; UPDATE users SET name = 'x' WHERE id = 2; DELETE FROM users_log LIMIT 1";
     script(&it.pair.target, damage).await?;
-    task.round().await?;
+    task.run_pass().await?;
     let differences = task.differences().await?;
     ensure!(differences.len() == 3, "{differences:?}");
     task.dmctl("validation repair t --all").await?;
@@ -111,7 +111,7 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     task.dmctl("table copy t app.users").await?;
     becomes(&it, "users", "SELECT id, name, a FROM app.users").await?;
     shows(&task, "\"synced\":true").await?;
-    task.round().await?;
+    task.run_pass().await?;
 
     refused(&task, "cutover t --block external --reverse", "reverse").await?;
     let report = task.dmctl("cutover t --block external --quiet-time 200ms").await?.to_string();

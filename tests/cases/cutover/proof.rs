@@ -248,7 +248,7 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// No round follows the first, so only the target's binlog can reveal the damage.
+/// No pass follows the first, so only the target's binlog can reveal the damage.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_writers_to_the_target_are_noticed() -> Result<()> {
     let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;

@@ -53,7 +53,7 @@ async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_repor
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_an_old_scan_nor_resolve_error_hides_damage() -> Result<()> {
     let env = &start().await?;
-    // While a cutover waits, rounds are not repeated. The trigger keeps it that way between the commands.
+    // While a cutover waits, passes are not repeated. The trigger keeps it that way between the commands.
     let urgent =
         "CREATE TRIGGER dm_meta.urgent BEFORE UPDATE ON dm_meta.dm_validation FOR EACH ROW SET NEW.urgent_until = 1e12";
     env.target.execute(&[urgent]).await?;

@@ -32,7 +32,7 @@ async fn limits_change_without_a_restart_and_survive_a_failover() -> Result<()> 
     std::fs::write(cluster.folder().join("task.yaml"), pair.task_yaml())?;
     task.dmctl("config task update task.yaml").await?;
     converged(&pair).await?;
-    task.until("the end of the validation", |it| it.finished_round > 0).await?;
+    task.until("the end of the validation", |it| it.finished_pass > 0).await?;
     ensure!(pair.target.number(EPOCH).await? == epoch && task.differences().await?.is_empty());
     task.ensure_no_panic()
 }

@@ -35,7 +35,7 @@ async fn others_may_add_to_the_target_but_not_change_migrated_rows() -> Result<(
     let writes = "CREATE TABLE theirs (a INT); ALTER TABLE t ADD theirs INT DEFAULT 1;
                   INSERT INTO t (id, k) VALUES (99, 99); UPDATE t SET n = 1 WHERE id = 1";
     script(&pair.target, writes).await?;
-    task.round().await?;
+    task.run_pass().await?;
     expect(&task, &["t id=1 n"]).await?;
     replicates(&pair).await
 }
@@ -50,7 +50,7 @@ async fn mode_fast_compares_the_first_rows_of_a_new_table() -> Result<()> {
     task.until("validation to begin", |it| it.validated.is_some()).await?;
     let changes = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0);
                    SET sql_log_bin = 0; UPDATE t SET n = 1 WHERE id = 2";
-    // Holds replication back, so that the validator reads the DDL and the rows in one pass.
+    // Holds replication back, so that the validator reads the DDL and the rows in one iteration.
     let mut locker = pair.target.session().await?;
     locker.query_drop("FLUSH TABLES WITH READ LOCK").await?;
     script(&pair.source, changes).await?;
@@ -96,7 +96,7 @@ async fn pending_changes_may_belong_to_dropped_tables_and_former_keys() -> Resul
     task.dmctl("validation start t --mode full").await?;
     task.validated(&pair.source).await?;
     script(&pair.target, "UPDATE t SET n = 0 WHERE k = 11").await?;
-    task.round().await?;
+    task.run_pass().await?;
     expect(&task, &["t k=11 n"]).await?;
     replicates(&pair).await
 }

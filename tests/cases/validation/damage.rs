@@ -1,4 +1,4 @@
-//! The smallest damage to a value of each type is reported by one round, with table, key and column.
+//! The smallest damage to a value of each type is reported by one pass, with table, key and column.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Version, writer::Writer};
@@ -94,9 +94,9 @@ async fn all_damage_is_reported(source: Version, target: Version, further: &[Dam
     }
     script(&pair.target, &statements.join(";")).await?;
     let n_writes = writer.n_done();
-    task.round().await?;
+    task.run_pass().await?;
     expect(&task, &expected.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    ensure!(writer.stop().await? > n_writes, "the hot rows did not change during the round");
+    ensure!(writer.stop().await? > n_writes, "the hot rows did not change during the pass");
     Ok(())
 }
 
@@ -150,6 +150,6 @@ routes:
     script(&pair.source, history).await?;
     task.validated(&pair.source).await?;
     script(&pair.target, "UPDATE marked SET b = 2; INSERT INTO marked VALUES (1, 0, '2')").await?;
-    task.round().await?;
+    task.run_pass().await?;
     expect(&task, &["marked shard=1, id=1 b", "marked shard=2, id=1 extra"]).await
 }

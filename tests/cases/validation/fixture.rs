@@ -12,7 +12,7 @@ pub(crate) async fn pair(source: Version, target: Version, settings: &str) -> Re
     Ok(pair)
 }
 
-/// Returns after the first round.
+/// Returns after the first pass.
 pub(crate) async fn start(pair: &Pair, n_workers: usize) -> Result<ValidatedTask> {
     let task = Box::pin(ValidatedTask::prepare(pair, n_workers)).await?;
     task.start().await?;

@@ -55,12 +55,12 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     expect(&run.task, &[]).await?;
     run.compare_independently().await?;
     eprintln!(
-        "{source} to {target}, seed {seed}: no report in {:.0?}, {} transactions, {} DDL phases, {} kills, {} rounds, {:?}",
+        "{source} to {target}, seed {seed}: no report in {:.0?}, {} transactions, {} DDL phases, {} kills, {} passes, {:?}",
         began.elapsed(),
         run.n_transactions,
         run.n_phases,
         run.n_kills,
-        status.finished_round,
+        status.finished_pass,
         status.processed
     );
     run.find_planted_damage().await
@@ -90,8 +90,8 @@ impl Run {
         self.n_phases += 1;
         let before = self.task.validated(&self.pair.source).await?;
         self.task
-            .until("a whole round under writes", |it| {
-                it.finished_round > before.round
+            .until("a whole pass under writes", |it| {
+                it.finished_pass > before.pass
                     && it.n_rows_compared > before.n_rows_compared
                     && it.processed.n_updates > before.processed.n_updates
             })
@@ -115,7 +115,7 @@ impl Run {
             INSERT INTO keyless VALUES (1000, 'x'); UPDATE merged SET n = 1 WHERE id = 1001;
             INSERT INTO merged VALUES (1002, 0); UPDATE child SET n = 1 WHERE id = 1000";
         script(&self.pair.target, damage).await?;
-        self.task.round().await?;
+        self.task.run_pass().await?;
         let expected = [
             "hot id=1000 body",
             "keyed name=k, id=1000 missing",

@@ -18,7 +18,7 @@ async fn damaged(versions: [Version; 2], tables: &str, damage: &str) -> Result<(
     script(&pair.source, tables).await?;
     let task = start(&pair, 1).await?;
     script(&pair.target, damage).await?;
-    task.round().await?;
+    task.run_pass().await?;
     Ok((pair, task))
 }
 
@@ -176,7 +176,7 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
     ensure!(started.to_string().contains("task t also writes to `app`.`t`"), "{started:#}");
     until_true(&pair, "SELECT COUNT(*) = 2 FROM app.t").await?;
     script(&pair.target, "INSERT INTO own VALUES (9)").await?;
-    task.round().await?;
+    task.run_pass().await?;
     for command in [["validation", "repair", "t", "--all"], ["table", "copy", "t", "app.t"]] {
         let answer = task.cluster().dmctl().json(&command).await?.to_string();
         ensure!(answer.contains("60943") && answer.contains("task second"), "{answer}");
@@ -272,7 +272,7 @@ async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> 
     script(&pair.source, "CREATE TABLE t1 (id INT PRIMARY KEY, n INT); CREATE TABLE t2 LIKE t1").await?;
     let task = start(&pair, 1).await?;
     script(&pair.target, "INSERT INTO t VALUES (1, 0)").await?;
-    task.round().await?;
+    task.run_pass().await?;
     script(&pair.source, "INSERT INTO t2 VALUES (1, 2)").await?;
     offered_repair(&task).await?;
     task.dmctl("validation repair t --all").await?;

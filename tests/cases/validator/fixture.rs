@@ -14,7 +14,7 @@ use dm_tests::{
 use dm_validation::record::{DifferenceState, Gap, Status, TableState};
 use mysql_async::prelude::Queryable;
 
-/// Only the first round runs by itself.
+/// Only the first pass runs by itself.
 pub(crate) const FULL: &str = "mode: full, budget: 100%, validate-interval: 1h";
 
 pub(crate) async fn pair(source: impl Into<Version>, target: impl Into<Version>, validator: &str) -> Result<Pair> {
@@ -96,10 +96,10 @@ impl Records {
         self.until("validation catches up", |it| it.gap(Some(&end)) <= Some(Gap::TablesNotCompared)).await
     }
 
-    pub(crate) async fn round(&self) -> Result<()> {
-        let round = self.store().await?.request_round().await?;
-        self.until("a round ends", |it| {
-            it.min_round >= round && it.finished_round >= round && it.gap(None) != Some(Gap::TablesPending)
+    pub(crate) async fn run_pass(&self) -> Result<()> {
+        let pass = self.store().await?.request_pass().await?;
+        self.until("a pass ends", |it| {
+            it.min_pass >= pass && it.finished_pass >= pass && it.gap(None) != Some(Gap::TablesPending)
         })
         .await
         .map(drop)

@@ -25,7 +25,7 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
         (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9)) SELECT 1 id";
     script(&pair.source, tables).await?;
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
-    records.round().await?;
+    records.run_pass().await?;
     let ddls = "TRUNCATE a_2; DROP TABLE b_2; DROP TABLE f_dropped; CREATE TABLE f_dropped (id INT PRIMARY KEY);
         TRUNCATE f_renamed; RENAME TABLE f_renamed TO moved; TRUNCATE f_keyless; INSERT INTO f_keyless VALUES (1);
         ALTER TABLE f_parts DROP PARTITION p; TRUNCATE plain; RENAME TABLE plain TO emptied";
@@ -33,7 +33,7 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     pair.settle(&run).await?;
     script(&pair.target, "INSERT INTO f_idle VALUES (99); INSERT INTO emptied VALUES (99); DELETE FROM a WHERE id = 0")
         .await?;
-    records.round().await?;
+    records.run_pass().await?;
     records.expect(&["a_1 Missing id=0", "emptied Extra id=99", "f_idle Extra id=99"]).await?;
     let noted = records.noted("has kept rows").await?;
     ensure!(noted == ["a_1", "a_2", "b_1", "f_dropped", "f_keyless", "f_parts", "moved"], "{noted:?}");
@@ -62,10 +62,10 @@ async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY) SELECT seq id, 0 a, 0 b FROM seq_1_to_3").await?;
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
     script(&pair.target, "UPDATE t SET a = 1").await?;
-    records.round().await?;
+    records.run_pass().await?;
     records.store().await?.mark(Selection::default(), DifferenceState::Ignored, "").await?;
     script(&pair.target, "UPDATE t SET a = 2 WHERE id = 2; UPDATE t SET b = 1 WHERE id = 3").await?;
-    records.round().await?;
+    records.run_pass().await?;
     let expected = [
         "t Changed id=1 a ignored",
         "t Changed id=2 a",

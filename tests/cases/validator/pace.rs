@@ -1,4 +1,4 @@
-//! How fast the first round runs: bundles of small tables, and the source's headroom.
+//! How fast the first pass runs: bundles of small tables, and the source's headroom.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ async fn small_tables(version: Version) -> Result<()> {
     // A table's own scan takes two.
     ensure!(proxy.n_requests() < 2 * N_TABLES, "{} round trips", proxy.n_requests());
     let status = records.store().await?.status().await?;
-    ensure!((status.verdict(None), status.n_round_rows) == (Verdict::Valid, N_TABLES as u64), "{status:?}");
+    ensure!((status.verdict(None), status.n_pass_rows) == (Verdict::Valid, N_TABLES as u64), "{status:?}");
 
     // The source's estimate for `grown` is one row, and the damage is behind the rows that a bundle reads.
     let rows = (1..=2_500).map(|id| format!("({id})")).collect::<Vec<_>>().join(",");
@@ -58,16 +58,16 @@ async fn small_tables(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_first_round_exceeds_only_the_default_budget_and_only_with_headroom() -> Result<()> {
+async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom() -> Result<()> {
     let pair = mariadb_pair("").await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
     let until = async |what, percent| records.until(what, |it| it.budget.percent() == percent).await;
-    records.until("the first round ends", |it| it.finished_round == 1 && it.budget == Budget::default()).await?;
-    // The lock keeps the round from ending.
+    records.until("the first pass ends", |it| it.finished_pass == 1 && it.budget == Budget::default()).await?;
+    // The lock keeps the pass from ending.
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.t WRITE").await?;
-    records.store().await?.request_round().await?;
+    records.store().await?.request_pass().await?;
     until("the budget is lifted", 100).await?;
 
     // Many threads of DM's own account, and then a single one of an application.
@@ -82,7 +82,7 @@ async fn the_first_round_exceeds_only_the_default_budget_and_only_with_headroom(
         until("the budget is lifted again", 100).await?;
     }
     records.store().await?.set(Setting::Budget(Budget::default())).await?;
-    ensure!(until("the operator's budget holds", 10).await?.is_first_round());
+    ensure!(until("the operator's budget holds", 10).await?.is_first_pass());
     lock.disconnect().await?;
     run.drain().await
 }
@@ -93,11 +93,11 @@ async fn a_source_that_allows_few_connections_is_validated_within_the_budget() -
     let tables = (0..16).map(|n| format!("CREATE TABLE t{n} (id INT PRIMARY KEY) SELECT seq id FROM seq_1_to_2000"));
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
-    records.until("the first round ends", |it| it.finished_round == 1).await?;
+    records.until("the first pass ends", |it| it.finished_pass == 1).await?;
     run.drain().await?;
     pair.on_source(&["ALTER USER CURRENT_USER() WITH MAX_USER_CONNECTIONS 10"]).await?;
     let run = pair.begin().await?;
-    records.round().await?;
+    records.run_pass().await?;
     records.expect(&[]).await?;
     run.drain().await
 }

@@ -38,7 +38,7 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
     store.claim(former).await?;
     store.save_status(former, &Status::default()).await?;
     store.resolve(former, Default::default(), "").await?;
-    ensure!(store.status().await?.round == 2);
+    ensure!(store.status().await?.pass == 2);
     records.expect(&["t Changed id=1 n", "t Changed id=2 n"]).await
 }
 
@@ -54,15 +54,15 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
     }
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
     script(&pair.target, "DELETE FROM gone; DELETE FROM rekeyed; DELETE FROM fixed").await?;
-    records.round().await?;
+    records.run_pass().await?;
     let ddls = "DROP TABLE gone; ALTER TABLE rekeyed DROP PRIMARY KEY, ADD PRIMARY KEY (k);
                 CREATE TABLE a (id INT); INSERT INTO a VALUES (1); ALTER TABLE a ADD b TEXT FIRST; RENAME TABLE a TO b";
     script(&pair.source, ddls).await?;
     script(&pair.target, "INSERT INTO fixed VALUES (1, 2)").await?;
     records.validated(&pair.source).await?;
-    records.until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_round_rows == 3).await?;
+    records.until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_pass_rows == 3).await?;
     script(&pair.target, "DELETE FROM fixed").await?;
-    records.round().await?;
+    records.run_pass().await?;
     records
         .expect(&[
             "fixed Missing id=1",
@@ -119,7 +119,7 @@ async fn an_idle_subtask_can_be_compared() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_table_whose_scan_never_ends_does_not_block_the_rounds_of_others() -> Result<()> {
+async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> Result<()> {
     let mut pair = mariadb_pair("mode: full, budget: 100%, validate-interval: 1s").await?;
     pair.instance += ", filter-rules: [f]";
     pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], action: Ignore}}";
@@ -128,15 +128,15 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_rounds_of_others() -> 
     records.validated(&pair.source).await?;
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.busy WRITE").await?;
-    let rounds = async {
-        let round = records.until("the DDL is noticed", |it| it.gap(None).is_some()).await?.round;
-        records.until("a later round ends", |it| it.finished_round > round).await?;
+    let passes = async {
+        let pass = records.until("the DDL is noticed", |it| it.gap(None).is_some()).await?.pass;
+        records.until("a later pass ends", |it| it.finished_pass > pass).await?;
         script(&pair.target, "DELETE FROM t").await?;
         let status = records.until("the damage is found", |it| it.differences.n_open == 1).await?;
         ensure!(status.tables.is_some_and(|it| it.n_pending == 1), "{status:?}");
         Ok(())
     };
-    while_writing(&pair.source, &run, "ALTER TABLE busy COMMENT '#'; DO SLEEP(1)", Box::pin(rounds)).await?;
+    while_writing(&pair.source, &run, "ALTER TABLE busy COMMENT '#'; DO SLEEP(1)", Box::pin(passes)).await?;
     lock.disconnect().await?;
     records.validated(&pair.source).await?;
     run.drain().await

@@ -21,14 +21,14 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
     pair.on_target(&["CREATE DATABASE app", "CREATE TABLE app.sorted (k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)"])
         .await?;
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
-    let status = records.until("the first round ends", |it| it.finished_round == 1).await?;
-    ensure!((status.verdict(None), status.n_round_rows) == (Verdict::Valid, 42_005), "{status:?}");
+    let status = records.until("the first pass ends", |it| it.finished_pass == 1).await?;
+    ensure!((status.verdict(None), status.n_pass_rows) == (Verdict::Valid, 42_005), "{status:?}");
 
     script(&pair.source, "UPDATE filtered SET id = 2; DELETE FROM archive").await?;
     let damage = "UPDATE sorted SET k = 'A1' WHERE k = 'a1'; INSERT INTO wide VALUES ('2030-01-01', 0); DELETE FROM wide WHERE n = 3;
                   DELETE FROM twins LIMIT 2; DROP TABLE lost; ALTER TABLE narrow DROP b";
     script(&pair.target, damage).await?;
-    records.round().await?;
+    records.run_pass().await?;
     let expected = [
         "filtered: rows differ, but an event filter drops changes of rows",
         "lost: the target has no such table",
@@ -42,7 +42,7 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
     records.expect(&expected).await?;
 
     script(&pair.target, "TRUNCATE wide").await?;
-    records.round().await?;
+    records.run_pass().await?;
     let status = records.store().await?.status().await?;
     ensure!(status.tables.is_some_and(|it| it.n_different == 2) && status.differences.n_open < 20_000, "{status:?}");
     run.drain().await
@@ -92,7 +92,7 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
         .await?;
     let moves = "DELETE FROM t_2 WHERE id = 2; INSERT INTO t_3 VALUES (2, #); DELETE FROM t_3 WHERE id = 2;
                  INSERT INTO t_2 VALUES (2, 0); INSERT INTO log_2 VALUES (-#)";
-    while_writing(&second, &runs[1], moves, Box::pin(async { tokio::try_join!(one.round(), two.round()).map(drop) }))
+    while_writing(&second, &runs[1], moves, Box::pin(async { tokio::try_join!(one.run_pass(), two.run_pass()).map(drop) }))
         .await?;
     two.validated(&second).await?;
     one.expect(&["log_1 Missing a=7", "t_1 Extra id=99"]).await?;
@@ -109,7 +109,7 @@ async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
     }
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
     script(&pair.target, "UPDATE a SET k = '中' WHERE k = 'é'; UPDATE b SET k = '😀' WHERE k = 'é'").await?;
-    records.round().await?;
+    records.run_pass().await?;
     records.expect(&["a Extra k=中", "a Missing k=é", "b Extra k=😀", "b Missing k=é"]).await?;
     run.drain().await
 }

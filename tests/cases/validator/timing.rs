@@ -43,20 +43,20 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
     let (run, records) = (pair.begin().await?, Records::of(&pair)?);
     let writes = "UPDATE t SET n = #, id = -id; UPDATE keyless SET n = #;
                   INSERT INTO c VALUES (#, 1); DELETE FROM p; INSERT INTO p VALUES (1)";
-    let rounds = async {
+    let passes = async {
         for _ in 0..3 {
-            records.round().await?;
+            records.run_pass().await?;
         }
         records.expect(&[]).await?;
         ensure!(records.noted("cascades after the last scan").await? == ["c"]);
         // From now on the target rounds this value at every write.
         script(&pair.target, "ALTER TABLE t MODIFY c9 TIME").await?;
-        records.round().await?;
+        records.run_pass().await?;
         let found = records.store().await?.differences(Default::default(), 9).await?;
         ensure!(found.iter().any(|it| it.difference.key.to_string() == "id=0"), "{found:?}");
         records.validated(&pair.source).await.map(drop)
     };
-    while_writing(&pair.source, &run, writes, Box::pin(rounds)).await?;
+    while_writing(&pair.source, &run, writes, Box::pin(passes)).await?;
     ensure!(records.validated(&pair.source).await?.processed.n_updates > 0);
     let found = records.store().await?.differences(Default::default(), 9).await?;
     ensure!(found.iter().all(|it| it.difference.source.table == "t"), "{found:?}");
@@ -103,7 +103,7 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
             (pair.source.number("SELECT n FROM app.t").await?, pair.target.number("SELECT n FROM app.t").await?)
                 == (0, 1)
         );
-        records.store().await?.request_round().await?;
+        records.store().await?.request_pass().await?;
         records.until("the scan waits", |it| it.waiting.as_ref().is_some_and(|it| it.contains("transactions"))).await?;
         pair.source.execute_as_root(&[&set[3]]).await
     };

@@ -234,7 +234,7 @@ pub(super) const READ: &[ReadSeries] = &[
         },
     ),
     view("validator_pass_rows", "rows that the current validation pass has compared", TS, |view, _| {
-        of_validator(view, |status| one(status.n_round_rows as f64))
+        of_validator(view, |status| one(status.n_pass_rows as f64))
     }),
     view("validator_failing", "1 while validation is retrying after an error", TS, |view, _| {
         of_validator(view, |status| one(f64::from(u8::from(status.error.is_some()))))

@@ -45,7 +45,7 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     tokio::select! {
         biased;
         () = stop.requested() => UnitEnd::Drained,
-        compared = Box::pin(dm_validator::finish_round(subtask)) => {
+        compared = Box::pin(dm_validator::finish_pass(subtask)) => {
             if let Err(error) = compared {
                 warn!(%error, "the copy is complete, but could not be validated");
             }

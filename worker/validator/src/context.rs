@@ -34,7 +34,7 @@ use crate::{
     subtask::{OWN, Subtask},
 };
 
-/// The pause between two passes of a job while a cutover waits. It is short because it adds to the outage.
+/// The pause between two iterations of a job while a cutover waits. It is short because it adds to the outage.
 const URGENT_PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) struct Context {
@@ -90,7 +90,7 @@ impl Context {
         self.check_out(&self.change_pace, None).await
     }
 
-    /// Pauses a job between two passes for the time `usual`. A cutover that waits, or begins to, cuts the pause short.
+    /// Pauses a job between two iterations for the time `usual`. A cutover that waits, or begins to, cuts the pause short.
     pub(crate) async fn rest(&self, usual: Duration) {
         let mut is_urgent = self.is_urgent.clone();
         let becomes_urgent = async { is_urgent.wait_for(|is_urgent| *is_urgent).await.is_ok() };

@@ -1,7 +1,7 @@
 //! Follows the binlog behind replication, and compares the rows that it changes.
 //!
-//! Each pass reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
-//! next pass. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
+//! Each iteration reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
+//! next iteration. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
 //!
 //! A glance reads source and target without waiting, so it can only prove equality. The rule (`judge`) also waits for
 //! replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
@@ -36,14 +36,14 @@ use crate::{
     subtask::OWN,
 };
 
-/// A pass stops reading when its keys take this much memory, or after this time.
-const PASS_BYTES: usize = 4 << 20;
-const PASS_TIME: Duration = Duration::from_secs(1);
-/// The row size that is assumed when a pass is sized for a limit in bytes per second.
+/// An iteration stops reading when its keys take this much memory, or after this time.
+const ITERATION_BYTES: usize = 4 << 20;
+const ITERATION_TIME: Duration = Duration::from_secs(1);
+/// The row size that is assumed when an iteration is sized for a limit in bytes per second.
 const ROW_BYTES: u64 = 256;
 /// The memory of a pending key besides its bytes.
 const KEY_OVERHEAD: usize = 96;
-/// The pause between two passes, with a budget and without one.
+/// The pause between two iterations, with a budget and without one.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// How often the rule is applied to rows that keep changing, and the source's identity is verified.
@@ -54,10 +54,10 @@ struct Follower {
     binlog: Binlog,
     /// Everything before it has been read.
     read: Arc<Location>,
-    /// The list of the last pass. It includes all of `tables`.
+    /// The list of the last iteration. It includes all of `tables`.
     catalog: Arc<Catalog>,
     tables: BTreeMap<TableName, Followed>,
-    /// Tables whose changes this pass does not compare.
+    /// Tables whose changes this iteration does not compare.
     skipped: BTreeSet<TableName>,
     processed: ChangeCounts,
 }
@@ -72,7 +72,7 @@ struct Pending {
     /// A location before it.
     since: Arc<Location>,
     kind: RowsKind,
-    /// An earlier pass has already found a mismatch since this change.
+    /// An earlier iteration has already found a mismatch since this change.
     is_suspect: bool,
 }
 
@@ -94,8 +94,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
         if is_thorough {
             (thorough_at, checkout.servers.sources) = (Instant::now(), context.pool.new_sources());
         }
-        // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous pass's
-        // goal, if that pass hit its limits first.
+        // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous iteration's
+        // goal, if that iteration hit its limits first.
         let end = match unreached.take() {
             Some(end) if !is_thorough => end,
             Some(_) | None => checkout.await_replication(OWN).await?,
@@ -113,7 +113,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
 }
 
 impl Follower {
-    /// Reads keys up to `end`, or as many as a pass may have.
+    /// Reads keys up to `end`, or as many as an iteration may have.
     async fn collect(&mut self, checkout: &mut Checkout<'_>, end: &Location) -> Result<()> {
         if !end.position.has_reached(&self.read.position) {
             return Err(Error::BinlogLost);
@@ -121,7 +121,7 @@ impl Follower {
         let (mut catalog, mut began, mut n_bytes) = (self.adopt_catalog(), Instant::now(), 0);
         let mut has_listed = false;
         let max_keys = checkout.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
-        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
+        while n_bytes < ITERATION_BYTES && began.elapsed() < ITERATION_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
                     let Some(entry) = catalog.find(&event.table) else { continue };
@@ -233,7 +233,7 @@ impl Follower {
             let compared =
                 if is_excluded { Err(Error::Stale) } else { table.compare(&self.job, checkout, is_thorough).await };
             match compared {
-                Ok(()) if table.pending.len() * KEY_OVERHEAD <= PASS_BYTES => {}
+                Ok(()) if table.pending.len() * KEY_OVERHEAD <= ITERATION_BYTES => {}
                 Ok(()) => self.skip(name),
                 Err(error) if concerns_table(&error) => {
                     // The connections may be in any state.

@@ -38,7 +38,7 @@ pub(crate) enum Event {
     Resolved(Vec<u64>, &'static str),
     Scanned {
         table: TableName,
-        /// Where the scan resumes: the index of its pass over the table, and the last key that is done.
+        /// Where the scan resumes: the index of its traversal of the table, and the last key that is done.
         cursor: (usize, Option<RowKey>),
         n_rows: u64,
     },

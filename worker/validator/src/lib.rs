@@ -135,11 +135,11 @@ pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
     }
 }
 
-/// Completes the current round of a subtask that is not replicating, and stores the results.
+/// Completes the current pass of a subtask that is not replicating, and stores the results.
 ///
 /// # Errors
 /// A server has failed repeatedly.
-pub async fn finish_round(subtask: Subtask) -> Result<(), Report> {
+pub async fn finish_pass(subtask: Subtask) -> Result<(), Report> {
     let (subtask, (_handle, mut inbox), mut pauses) = (Arc::new(subtask), Handle::new(), PAUSES);
     for _ in 1..MAX_ATTEMPTS {
         if attempt(&subtask, &mut inbox).await.is_ok() {
@@ -151,7 +151,7 @@ pub async fn finish_round(subtask: Subtask) -> Result<(), Report> {
 }
 
 /// Compares all rows of a paused or finished subtask, without a budget, and stores the results. Its source must
-/// take no writes. An unfinished round is completed instead, so an interrupted call loses no work. `peers` are the task's other subtasks.
+/// take no writes. An unfinished pass is completed instead, so an interrupted call loses no work. `peers` are the task's other subtasks.
 ///
 /// # Errors
 /// The subtask has never run, or a server has failed repeatedly.
@@ -160,8 +160,8 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         let mut store = ValidationStore::connect(&config).await?;
         let epoch = store.owner().await?.ok_or(Error::NeverRun)?;
         let status = store.status().await?;
-        if status.finished_round >= status.round {
-            store.request_round().await?;
+        if status.finished_pass >= status.pass {
+            store.request_pass().await?;
         }
         Ok::<_, Error>(epoch)
     };
@@ -177,7 +177,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         limiter,
         headroom,
     };
-    Box::pin(finish_round(subtask)).await
+    Box::pin(finish_pass(subtask)).await
 }
 
 /// Runs a session until it has no more work, and returns its last settings.

@@ -35,9 +35,9 @@ use crate::{
 
 /// Rows per pause of replication.
 const BATCH_ROWS: usize = 50;
-/// A table's remaining rows are given up after this many passes that have finished none of them.
-const MAX_IDLE_PASSES: u32 = 5;
-const PASS_PAUSE: Duration = Duration::from_secs(1);
+/// A table's remaining rows are given up after this many iterations that have finished none of them.
+const MAX_IDLE_ITERATIONS: u32 = 5;
+const ITERATION_PAUSE: Duration = Duration::from_secs(1);
 /// Ends the note of a difference whose repair has committed. It is read back from the target, so it is a stored format.
 const WRITTEN: &str = " (row written)";
 /// The note of a difference whose row replication has deleted.
@@ -77,7 +77,7 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
             (Some(why), _) => repairer.finish(entry, &ids, Outcome::Refused(why)).await?,
             (None, error @ (Error::Stale | Error::Waiting(_))) => {
                 debug!(%table, error = %Chain(&error), "repair postponed");
-                sleep(PASS_PAUSE).await;
+                sleep(ITERATION_PAUSE).await;
             }
             (None, error) => return Err(error),
         }
@@ -87,14 +87,14 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
 
 impl Repairer {
     async fn repair_table(&mut self, entry: &Arc<Entry>, mut ids: Vec<u64>) -> Result<()> {
-        let mut n_idle_passes = 0;
+        let mut n_idle_iterations = 0;
         loop {
             let mut left = Vec::new();
             for batch in ids.chunks(BATCH_ROWS) {
                 let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
                 for (id, outcome) in Box::pin(self.attempt(entry, batch)).await? {
                     match outcome {
-                        Outcome::Again(_) if n_idle_passes < MAX_IDLE_PASSES => left.push(id),
+                        Outcome::Again(_) if n_idle_iterations < MAX_IDLE_ITERATIONS => left.push(id),
                         last => by_outcome.entry(last).or_default().push(id),
                     }
                 }
@@ -105,9 +105,9 @@ impl Repairer {
             if left.is_empty() {
                 return Ok(());
             }
-            n_idle_passes += u32::from(left.len() == ids.len());
+            n_idle_iterations += u32::from(left.len() == ids.len());
             ids = left;
-            sleep(PASS_PAUSE).await;
+            sleep(ITERATION_PAUSE).await;
         }
     }
 

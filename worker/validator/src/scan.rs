@@ -1,8 +1,8 @@
 //! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that one key says where the
 //! scan resumes.
 //!
-//! A *pass* walks through the table once, with chunk bounds from its `driver` (source or target), and the *cursor* is a
-//! pass index with the last finished key. In a merged table, each shard's scan covers its own rows, and that of the
+//! A *traversal* walks through the table once, with chunk bounds from its `driver` (source or target), and the *cursor* is a
+//! traversal index with the last finished key. In a merged table, each shard's scan covers its own rows, and that of the
 //! first shard also compares the target with `AllShards`.
 
 pub(crate) mod bundle;
@@ -14,7 +14,7 @@ use std::{collections::VecDeque, sync::Arc};
 use dm_validation::{
     reader::Chunk,
     record::{RowKey, StoredDifference, TableState},
-    table_plan::{Pass, Scope, Server},
+    table_plan::{Traversal, Scope, Server},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -48,11 +48,11 @@ pub(crate) async fn run(
             }
         }
     }
-    let passes: Vec<_> =
-        comparisons.iter().flat_map(|it| it.plan.passes().into_iter().map(move |pass| (it, pass))).collect();
-    let (first_pass, mut lower) = cursor.unwrap_or_default();
-    for (pass_idx, (comparison, pass)) in passes.into_iter().enumerate().skip(first_pass) {
-        walk(&job, comparison, (pass_idx, pass), lower.take()).await?;
+    let traversals: Vec<_> =
+        comparisons.iter().flat_map(|it| it.plan.traversals().into_iter().map(move |traversal| (it, traversal))).collect();
+    let (first_traversal, mut lower) = cursor.unwrap_or_default();
+    for (traversal_idx, (comparison, traversal)) in traversals.into_iter().enumerate().skip(first_traversal) {
+        walk(&job, comparison, (traversal_idx, traversal), lower.take()).await?;
     }
     recheck::after_scan(&job, &entry, &open).await?;
     let state = match comparisons.iter().map(|it| &it.plan.unmatched_columns).find(|columns| !columns.is_empty()) {
@@ -81,35 +81,35 @@ async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Pla
     Ok(planned)
 }
 
-/// Runs one pass over the keys after `lower`. `pass.order` is the key by which it splits the table.
+/// Runs one traversal over the keys after `lower`. `traversal.order` is the key by which it splits the table.
 async fn walk(
     job: &Job,
     comparison: &Arc<Comparison>,
-    (pass_idx, pass): (usize, Pass),
+    (traversal_idx, traversal): (usize, Traversal),
     mut lower: Option<RowKey>,
 ) -> Result<()> {
     // The stored cursor does not fit that key any more. `Stale` makes the scan start over.
-    if lower.as_ref().is_some_and(|bound| !comparison.plan.target.is_bound_of(&pass.order, bound)) {
+    if lower.as_ref().is_some_and(|bound| !comparison.plan.target.is_bound_of(&traversal.order, bound)) {
         return Err(Error::Stale);
     }
     let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<u64>>)> = VecDeque::new();
     loop {
-        let upper = next_bound(job, comparison, &pass, lower.as_ref()).await?;
+        let upper = next_bound(job, comparison, &traversal, lower.as_ref()).await?;
         let chunk = Chunk { lower: std::mem::replace(&mut lower, upper.clone()), upper: upper.clone() };
         running
-            .push_back((upper, job::spawn(chunk::compare(job.clone(), Arc::clone(comparison), pass.clone(), chunk))));
+            .push_back((upper, job::spawn(chunk::compare(job.clone(), Arc::clone(comparison), traversal.clone(), chunk))));
         // Chunks run in parallel only without a load limit. After the last chunk (no `lower`), wait for all.
         let runs_ahead = lower.is_some() && job.context.scan_pace.is_unlimited();
         while running.len() > if runs_ahead { job.context.subtask.parallelism() } else { 0 }
             && let Some((upper, task)) = running.pop_front()
         {
             let n_rows = task.await.map_err(|_| Error::Panic)??;
-            let cursor = (pass_idx + usize::from(upper.is_none()), upper);
-            // Later passes read the same rows again.
+            let cursor = (traversal_idx + usize::from(upper.is_none()), upper);
+            // Later traversals read the same rows again.
             job.send(Event::Scanned {
                 table: comparison.name().clone(),
                 cursor,
-                n_rows: if pass_idx == 0 { n_rows } else { 0 },
+                n_rows: if traversal_idx == 0 { n_rows } else { 0 },
             })
             .await;
         }
@@ -120,19 +120,19 @@ async fn walk(
 }
 
 /// `None` if the rest of the table is one chunk.
-async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
-    if pass.order.is_empty() {
+async fn next_bound(job: &Job, comparison: &Comparison, traversal: &Traversal, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
+    if traversal.order.is_empty() {
         return Ok(None);
     }
     let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
-    let (mut checkout, reader) = (job.context.check_out_for_scan().await?, &comparison.plan.readers(pass.driver)[0]);
-    let server = match pass.driver {
+    let (mut checkout, reader) = (job.context.check_out_for_scan().await?, &comparison.plan.readers(traversal.driver)[0]);
+    let server = match traversal.driver {
         Server::Source => checkout.servers.sources.scanned(OWN, job.began_at).await?,
         Server::Target => &mut checkout.servers.target,
     };
-    let bound = server.bound(reader, &pass.order, lower, n_rows).await?;
+    let bound = server.bound(reader, &traversal.order, lower, n_rows).await?;
     checkout.release();
     Ok(bound)
 }

@@ -3,7 +3,7 @@
 //! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
 //! same as a takeover. It also ends when it has had no work for some seconds; see `standby`.
 //!
-//! Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated rounds.
+//! Mode `Once` runs one pass, `Fast` the follower, and `Full` the follower and repeated passes.
 
 mod events;
 mod jobs;
@@ -74,9 +74,9 @@ pub(crate) struct Session<'a> {
     finished: BTreeSet<TableName>,
     /// Tables whose scan has failed, with the time of the next attempt and the reason.
     deferred: BTreeMap<TableName, (Instant, String)>,
-    /// Where the binlog ended when the round began, if that was in this session.
-    round_start: Option<Location>,
-    round_ended_at: Instant,
+    /// Where the binlog ended when the pass began, if that was in this session.
+    pass_start: Option<Location>,
+    pass_ended_at: Instant,
     /// When open differences were last compared again, and the last ID among them.
     rechecked: (Instant, u64),
     watch_failures: WatchFailures,
@@ -87,8 +87,8 @@ impl<'a> Session<'a> {
         let mut store = Box::pin(ValidationStore::connect(&subtask.config)).await?;
         let context = Arc::new(Context::new(Arc::clone(&subtask), inbox));
         let is_default =
-            configured_mode(&subtask.config).has_rounds() && subtask.config.validate.budget_percent.is_none();
-        if is_default && !inbox.lacks_connections && store.status().await?.round == 0 {
+            configured_mode(&subtask.config).has_passes() && subtask.config.validate.budget_percent.is_none();
+        if is_default && !inbox.lacks_connections && store.status().await?.pass == 0 {
             context.pool.fill().await?;
         }
         if subtask.is_replicating() {
@@ -116,14 +116,14 @@ impl<'a> Session<'a> {
             queue: VecDeque::new(),
             finished: BTreeSet::new(),
             deferred: BTreeMap::new(),
-            round_start: None,
-            round_ended_at: Instant::now(),
+            pass_start: None,
+            pass_ended_at: Instant::now(),
             rechecked: (Instant::now(), 0),
             watch_failures: WatchFailures::default(),
         })
     }
 
-    /// Returns the last settings when there is no more work. Without replication, that is when the round is complete.
+    /// Returns the last settings when there is no more work. Without replication, that is when the pass is complete.
     pub(crate) async fn run(mut self) -> Result<Settings> {
         let error = match Box::pin(self.turn_until_end()).await {
             Ok(settings) => return Ok(settings),
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
             let settings = self.store.settings().await?;
             self.step(&settings).await?;
             let is_replicating = self.subtask.is_replicating();
-            let is_done = || !self.runs_rounds() || self.ledger.due(Some(self.status.round)).next().is_none();
+            let is_done = || !self.runs_passes() || self.ledger.due(Some(self.status.pass)).next().is_none();
             if !is_replicating && is_done() {
                 return Ok(settings);
             }
@@ -223,14 +223,14 @@ impl<'a> Session<'a> {
         let share = if mode == Mode::Full { budget.half() } else { budget };
         self.context.scan_pace.set_budget(share);
         self.context.change_pace.set_budget(share);
-        // An operator requests a fresh round by raising `min_round`.
-        if settings.min_round > self.status.min_round {
-            self.status.min_round = settings.min_round;
+        // An operator requests a fresh pass by raising `min_pass`.
+        if settings.min_pass > self.status.min_pass {
+            self.status.min_pass = settings.min_pass;
             self.reset(|_| true);
         }
-        let (follows, runs_rounds, watches) = (self.follows(), self.runs_rounds(), self.watches());
+        let (follows, runs_passes, watches) = (self.follows(), self.runs_passes(), self.watches());
         self.uses_headroom =
-            given_budget.is_none() && !self.inbox.lacks_connections && runs_rounds && self.status.is_first_round();
+            given_budget.is_none() && !self.inbox.lacks_connections && runs_passes && self.status.is_first_pass();
         if self.uses_headroom && self.context.scan_pace.is_unlimited() {
             self.status.budget = Budget::UNLIMITED;
         }
@@ -246,7 +246,7 @@ impl<'a> Session<'a> {
         self.jobs.stop_scans(|table| {
             // A cutover needs scans only of tables without a current result; the follower keeps the others current.
             let is_needed = !(is_urgent && follows) || self.ledger.is_pending(table) || self.ledger.is_outdated(table);
-            !((runs_rounds && is_needed) || self.inbox.unanswered.contains_key(table))
+            !((runs_passes && is_needed) || self.inbox.unanswered.contains_key(table))
         });
         self.queue.clear();
     }
@@ -255,11 +255,11 @@ impl<'a> Session<'a> {
         self.status.mode.follows_changes() && !self.status.is_stopped
     }
 
-    /// Whether tables are scanned in rounds. `Fast` runs only a `recovery_round`, after the follower has missed
+    /// Whether tables are scanned in passes. `Fast` runs only a `recovery_pass`, after the follower has missed
     /// changes.
-    fn runs_rounds(&self) -> bool {
-        let Status { mode, finished_round, recovery_round, is_stopped, .. } = self.status;
-        (mode.has_rounds() || (mode == Mode::Fast && finished_round < recovery_round)) && !is_stopped
+    fn runs_passes(&self) -> bool {
+        let Status { mode, finished_pass, recovery_pass, is_stopped, .. } = self.status;
+        (mode.has_passes() || (mode == Mode::Fast && finished_pass < recovery_pass)) && !is_stopped
     }
 
     /// Whether there are unresolved (*open*) differences to compare again.
@@ -268,13 +268,13 @@ impl<'a> Session<'a> {
     }
 
     fn has_work(&self) -> bool {
-        let Status { round, min_round, finished_round, .. } = self.status;
+        let Status { pass, min_pass, finished_pass, .. } = self.status;
         let has_scans =
-            || finished_round < round.max(min_round).max(1) || self.ledger.due(Some(round)).next().is_some();
+            || finished_pass < pass.max(min_pass).max(1) || self.ledger.due(Some(pass)).next().is_some();
         self.follows()
             || self.status.differences.n_open > 0
             || !self.inbox.unanswered.is_empty()
-            || (self.runs_rounds() && has_scans())
+            || (self.runs_passes() && has_scans())
     }
 
     /// Whether only new settings or news from replication can lead to work or to another status.

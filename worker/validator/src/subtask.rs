@@ -22,7 +22,7 @@ pub struct Subtask {
     pub relay: dm_relay::Relay,
     /// Limits the rows and bytes that are read from the sources.
     pub limiter: Limiter,
-    /// Lets the first round exceed the default budget.
+    /// Lets the first pass exceed the default budget.
     pub headroom: Headroom,
 }
 

@@ -19,7 +19,7 @@ use crate::{
     servers::Connection,
 };
 
-/// The pause between two passes unless a cutover waits. A pass over a backlog reports after the same time.
+/// The pause between two iterations unless a cutover waits. An iteration over a backlog reports after the same time.
 const PERIOD: Duration = Duration::from_millis(500);
 const DDL_MARK: &[u8] = b"/* dm:";
 /// A row change in statement format is assumed to name its tables within this many bytes.

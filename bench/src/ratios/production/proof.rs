@@ -59,7 +59,7 @@ pub async fn under_load(options: &Options, out: &mut dyn Write, verdicts: &mut V
     for (program, name) in programs()? {
         let target = servers.empty_target().await?;
         let mut subtask = start(&program, &servers.source, target.port())?;
-        until(&mut subtask, &target, |it| it.round > 0).await?;
+        until(&mut subtask, &target, |it| it.pass > 0).await?;
         let set = async |values: &str| target.execute(&[&format!("UPDATE dm_meta.dm_validation SET {values}")]).await;
         for n_clients in N_CLIENTS {
             let mut ratios = Series::default();
@@ -67,7 +67,7 @@ pub async fn under_load(options: &Options, out: &mut dyn Write, verdicts: &mut V
                 set("is_stopped = 1").await?;
                 let before = until(&mut subtask, &target, |it| it.is_stopped).await?;
                 let alone = p99(&servers, n_clients).await?;
-                set(&format!("is_stopped = 0, min_round = {}", before.round + 1)).await?;
+                set(&format!("is_stopped = 0, min_round = {}", before.pass + 1)).await?;
                 let beside = p99(&servers, n_clients).await?;
                 let n_rows = until(&mut subtask, &target, |_| true).await?.n_rows_compared - before.n_rows_compared;
                 writeln!(
@@ -130,10 +130,10 @@ async fn proof_times(program: &Path, source: &Server, target: &Server, distance:
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
     let (began, mut subtask) = (Instant::now(), start(program, source, port)?);
-    until(&mut subtask, target, |it| it.round > 0).await?;
+    until(&mut subtask, target, |it| it.pass > 0).await?;
     let pass = began.elapsed();
-    let status = until(&mut subtask, target, |it| it.finished_round > 0).await?;
-    ensure!(status.verdict(None) == Verdict::Valid && status.n_round_rows > 0, "{status:?}");
+    let status = until(&mut subtask, target, |it| it.finished_pass > 0).await?;
+    ensure!(status.verdict(None) == Verdict::Valid && status.n_pass_rows > 0, "{status:?}");
     Ok([pass, began.elapsed()])
 }
 

@@ -71,9 +71,9 @@ impl Customers<'_> {
         })
         .await?;
         self.task.dmctl("validation update t --budget 100%").await?;
-        self.time("validation", async |task| task.round().await.map(drop)).await?;
+        self.time("validation", async |task| task.run_pass().await.map(drop)).await?;
         let status = self.task.status().await?;
-        ensure!(status.n_round_rows == u64::from(self.n_tables), "not every row was compared: {status:?}");
+        ensure!(status.n_pass_rows == u64::from(self.n_tables), "not every row was compared: {status:?}");
         ensure!(self.task.differences().await?.is_empty(), "the target has other rows than the source");
         Box::pin(self.ddl_without_copy()).await
     }

@@ -65,7 +65,7 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
         }
         _ => {
             task.dmctl("validation start t --mode full").await?;
-            task.until("the first rows", |it| it.n_round_rows > 0).await?;
+            task.until("the first rows", |it| it.n_pass_rows > 0).await?;
         }
     }
     Ok(())

@@ -300,7 +300,7 @@ pub struct Validate {
     /// Default: `once`, or `none` for an incremental task.
     pub mode: Option<String>,
     /// The share of time during which validation may work, from `1%` to `100%`.
-    /// Default: 10%, but the first round does not rest while the source has headroom.
+    /// Default: 10%, but the first pass does not rest while the source has headroom.
     pub budget: Option<String>,
     /// `report` or `ignore` rows that only the target has. Default: `report`.
     pub extra_rows: Option<String>,

@@ -131,7 +131,7 @@ pub struct ValidateOptions {
     pub ignores_extra_rows: bool,
     /// Chunks that are compared in parallel.
     pub worker_count: u32,
-    /// The pause between two rounds.
+    /// The pause between two passes.
     pub validate_interval: Duration,
     /// Keys in one query.
     pub batch_query_size: u32,

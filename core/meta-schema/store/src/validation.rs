@@ -63,7 +63,7 @@ pub enum Setting {
     Mode(Mode),
     Budget(Budget),
     Stopped(bool),
-    MinRound(u64),
+    MinPass(u64),
     /// Expires by itself, so that an interrupted cutover does not leave the budget lifted. Zero ends it.
     UrgentFor(Duration),
     Cutover(Option<Location>),
@@ -106,7 +106,7 @@ impl ValidationStore {
             Setting::Mode(mode) => ("mode", literal(mode.as_str())),
             Setting::Budget(budget) => ("budget", budget.percent().to_string()),
             Setting::Stopped(is_stopped) => ("is_stopped", is_stopped.to_string()),
-            Setting::MinRound(round) => ("min_round", round.to_string()),
+            Setting::MinPass(pass) => ("min_round", pass.to_string()),
             Setting::UrgentFor(time) => ("urgent_until", format!("UNIX_TIMESTAMP() + {}", time.as_secs())),
             Setting::CutOver(is_cut_over) => ("is_cut_over", is_cut_over.to_string()),
             Setting::Cutover(location) => ("cutover", literal_or_null(location.as_ref().map(encode).as_deref())),
@@ -122,10 +122,10 @@ impl ValidationStore {
     }
 
     /// Discards all table results, so that every row is compared again. A status reflects the request once its
-    /// `min_round` has reached the returned number.
-    pub async fn request_round(&mut self) -> Result<u64> {
-        let round = self.status().await?.round.max(self.settings().await?.min_round) + 1;
-        self.set(Setting::MinRound(round)).await.map(|()| round)
+    /// `min_pass` has reached the returned number.
+    pub async fn request_pass(&mut self) -> Result<u64> {
+        let pass = self.status().await?.pass.max(self.settings().await?.min_pass) + 1;
+        self.set(Setting::MinPass(pass)).await.map(|()| pass)
     }
 
     /// The last status that a validator has saved, with the current counts of differences. Read it before
@@ -192,12 +192,12 @@ impl RecordScope {
 }
 
 fn decode_settings(row: SettingsRow) -> Result<Settings> {
-    let (mode, budget, is_stopped, min_round, is_urgent, cutover, is_cut_over) = row;
+    let (mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) = row;
     Ok(Settings {
         mode: mode.as_deref().and_then(Mode::parse),
         budget: budget.and_then(Budget::from_percent),
         is_stopped,
-        min_round,
+        min_pass,
         is_urgent,
         is_cut_over,
         cutover: cutover.map(|text| decode(VALIDATION, "cutover", &text)).transpose()?,

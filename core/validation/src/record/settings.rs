@@ -5,18 +5,18 @@ use std::time::Duration;
 use dm_model::Location;
 use serde::{Deserialize, Serialize};
 
-/// What a validator compares. A *round* is one comparison of all rows of all tables.
+/// What a validator compares. A *pass* is one comparison of all rows of all tables.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// Only tables that replication asks for.
     #[default]
     None,
-    /// One round.
+    /// One pass.
     Once,
     /// Changed rows only.
     Fast,
-    /// Changed rows, and one round after another.
+    /// Changed rows, and one pass after another.
     Full,
 }
 
@@ -38,7 +38,7 @@ impl Mode {
         matches!(self, Self::Fast | Self::Full)
     }
 
-    pub fn has_rounds(self) -> bool {
+    pub fn has_passes(self) -> bool {
         matches!(self, Self::Once | Self::Full)
     }
 }
@@ -84,8 +84,8 @@ pub struct Settings {
     pub budget: Option<Budget>,
     /// Set by `validation stop`.
     pub is_stopped: bool,
-    /// Results of rounds with a lower number are discarded. Rounds count from 1.
-    pub min_round: u64,
+    /// Results of passes with a lower number are discarded. Passes count from 1.
+    pub min_pass: u64,
     /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the other settings are,
     /// and does not scan tables that already have a result.
     pub is_urgent: bool,

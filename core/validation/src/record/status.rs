@@ -16,16 +16,21 @@ pub struct Status {
     pub budget: Budget,
     pub is_stopped: bool,
     pub cutover: Option<Location>,
-    /// The newest [`Settings::min_round`](super::Settings::min_round) that `tables` takes into account.
-    pub min_round: u64,
-    /// The current or last round; 0 before the first.
-    pub round: u64,
-    /// The last round that has ended.
-    pub finished_round: u64,
-    /// The round that makes up for changes which could not be read from the binlog. It runs in [`Mode::Fast`] too.
-    pub recovery_round: u64,
-    /// Rows read in `round`, and the source's estimate of all rows.
-    pub n_round_rows: u64,
+    /// The newest [`Settings::min_pass`](super::Settings::min_pass) that `tables` takes into account.
+    #[serde(rename = "min_round")]
+    pub min_pass: u64,
+    /// The current or last pass; 0 before the first.
+    #[serde(rename = "round")]
+    pub pass: u64,
+    /// The last pass that has ended.
+    #[serde(rename = "finished_round")]
+    pub finished_pass: u64,
+    /// The pass that makes up for changes which could not be read from the binlog. It runs in [`Mode::Fast`] too.
+    #[serde(rename = "recovery_round")]
+    pub recovery_pass: u64,
+    /// Rows read in `pass`, and the source's estimate of all rows.
+    #[serde(rename = "n_round_rows")]
+    pub n_pass_rows: u64,
     pub n_estimated_rows: u64,
     /// `None` until the tables have been listed.
     pub tables: Option<TableCounts>,
@@ -96,13 +101,14 @@ pub struct TableStatus {
     pub source: TableName,
     pub target: TableName,
     pub state: TableState,
-    /// The round of the last complete scan, its number of source rows, and when it began.
-    pub round: u64,
+    /// The pass of the last complete scan, its number of source rows, and when it began.
+    #[serde(rename = "round")]
+    pub pass: u64,
     pub n_rows: u64,
     pub compared_at: Option<UnixMillis>,
     /// What the comparison leaves out by design, such as columns that only the target has.
     pub notes: Vec<String>,
-    /// Where an unfinished scan resumes: its pass, and the last key that is done. Contains row values.
+    /// Where an unfinished scan resumes: its traversal, and the last key that is done. Contains row values.
     pub cursor: Option<(usize, Option<RowKey>)>,
     /// The rows that the unfinished scan has read, and when it began.
     pub n_rows_scanned: u64,
@@ -151,9 +157,9 @@ impl Status {
         self.mode != Mode::None || self.tables.is_some()
     }
 
-    /// Whether no round has ended since validation began, or since an operator discarded its results.
-    pub fn is_first_round(&self) -> bool {
-        self.finished_round < self.min_round.max(1)
+    /// Whether no pass has ended since validation began, or since an operator discarded its results.
+    pub fn is_first_pass(&self) -> bool {
+        self.finished_pass < self.min_pass.max(1)
     }
 
     /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores differences.
@@ -201,7 +207,7 @@ impl TableStatus {
             source,
             target,
             state: TableState::Pending,
-            round: 0,
+            pass: 0,
             n_rows: 0,
             compared_at: None,
             notes: Vec::new(),

@@ -51,11 +51,11 @@ fn hostile_values_are_quoted() {
 
 #[test]
 fn keys_that_sort_differently_are_looked_up_from_both_sides() {
-    let passes = |target| {
-        plan("k CHAR(9) PRIMARY KEY", target).passes().iter().map(|it| (it.driver, it.looks_up)).collect::<Vec<_>>()
+    let traversals = |target| {
+        plan("k CHAR(9) PRIMARY KEY", target).traversals().iter().map(|it| (it.driver, it.looks_up)).collect::<Vec<_>>()
     };
-    assert_eq!(passes("k CHAR(9) PRIMARY KEY"), [(Server::Source, false)]);
-    assert_eq!(passes("k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY"), [(Server::Source, true), (Server::Target, true)]);
+    assert_eq!(traversals("k CHAR(9) PRIMARY KEY"), [(Server::Source, false)]);
+    assert_eq!(traversals("k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY"), [(Server::Source, true), (Server::Target, true)]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub const DAMAGE: &str = "12 validation: finds planted damage";
 /// How much a validator has compared.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
-    pub n_rounds: u64,
+    pub n_passes: u64,
     pub n_changes: u64,
 }
 
@@ -47,7 +47,7 @@ pub fn check_silence(observed: &Observed) -> Finding {
 /// Checks that every validator has compared changed rows.
 pub fn check_progress(observed: &Observed) -> Finding {
     let n_seen = observed.progress.values().map(|it| usize::from(it.n_changes > 0)).min().unwrap_or_default();
-    let describe = |(name, it): (_, &Progress)| format!("{name}: {} rounds, {} changes", it.n_rounds, it.n_changes);
+    let describe = |(name, it): (_, &Progress)| format!("{name}: {} passes, {} changes", it.n_passes, it.n_changes);
     let looked_at = observed.progress.iter().map(describe).collect::<Vec<_>>().join("; ");
     Finding::new("coverage: validation compares during faults", n_seen, looked_at, Vec::new())
 }
@@ -64,7 +64,7 @@ pub fn check_damage(planted: &[String], reported: &[String]) -> Finding {
 mod tests {
     use super::{super::CheckOutcome, *};
 
-    const BUSY: Progress = Progress { n_rounds: 2, n_changes: 9 };
+    const BUSY: Progress = Progress { n_passes: 2, n_changes: 9 };
 
     #[test]
     fn a_report_fails_even_if_it_disappears() {

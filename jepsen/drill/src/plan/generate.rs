@@ -105,7 +105,7 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
             while planned_ms < deadline_ms {
                 random.shuffle(&mut faults);
                 for fault in faults.iter().filter(|fault| group_of(fault) == group) {
-                    // The longer pauses let validation complete rounds.
+                    // The longer pauses let validation complete passes.
                     let (after_ms, hold_ms) = (random.u64(500..=30_000), hold_ms(fault, false, random));
                     planned_ms += after_ms + hold_ms;
                     let has_backlog = group != Group::Masters && random.u64(..BACKLOG_EVERY) == 0;

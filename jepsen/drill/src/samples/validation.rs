@@ -16,7 +16,7 @@ pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool>
             let name = format!("{task}/{}", validator.source);
             let comparison = validator.comparison.as_ref().context("find the comparison")?;
             let n_changes = validator.n_processed_changes().context("count the processed changes")?;
-            let progress = Progress { n_rounds: comparison.finished_round, n_changes };
+            let progress = Progress { n_passes: comparison.finished_round, n_changes };
             let mut reports = Vec::new();
             if validator.n_differences().context("count the differences")? > 0 {
                 reports = differences(env, task).await?;

@@ -1,7 +1,7 @@
 //! `validation start`, `stop` and `update`. Each may be repeated after a failure.
 //!
 //! The commands store settings in the target, which each source's validator polls. Mode `once` compares all tables with
-//! the target once, `fast` compares changed rows, and `full` compares changed rows and repeats rounds. The
+//! the target once, `fast` compares changed rows, and `full` compares changed rows and repeats passes. The
 //! *budget* is the share of time during which the validator may work.
 
 use dm_config::task::ValidateOptions;
@@ -38,7 +38,7 @@ pub(crate) async fn start(
         let mode = given.unwrap_or_else(|| default_mode(&records.status, &request));
         records.store.set(Setting::Mode(mode)).await?;
         if request.again {
-            records.store.request_round().await?;
+            records.store.request_pass().await?;
         }
         records.store.set(Setting::Stopped(false)).await?;
         info!(subtask = %records.config.id, mode = mode.as_str(), "validation started");

@@ -77,18 +77,18 @@ pub(crate) async fn operate(
     let mut msg = "";
     for Records { store, config, .. } in &mut all {
         // Only a comparison may produce the verdict `valid`.
-        let needs_round =
+        let needs_pass =
             request.op() != ValidationErrOp::IgnoreErrOp && !store.differences(unresolved, 1).await?.is_empty();
-        if needs_round {
-            store.request_round().await?;
+        if needs_pass {
+            store.request_pass().await?;
         }
         let n_rows = match mark {
             Some((state, note)) => store.mark(unresolved, state, note).await?,
             None => store.clear(named).await?,
         };
-        if needs_round {
-            // The first request covers a crash, but its round may have passed the rows before they were changed.
-            store.request_round().await?;
+        if needs_pass {
+            // The first request covers a crash, but its pass may have read the rows before they were changed.
+            store.request_pass().await?;
             msg = "The rows are compared again, so the verdict is incomplete until the next pass ends.";
         }
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");

@@ -2,7 +2,7 @@
 //!
 //! The `validation` commands communicate with the validator through the target's meta schema: they write `Settings` and
 //! read `Status`.
-//! The validator discards its results when `min_round` is raised, or when it begins to follow binlog changes.
+//! The validator discards its results when `min_pass` is raised, or when it begins to follow binlog changes.
 
 use dm_config::SubtaskConfig;
 use dm_model::{Stage, TaskName, error::Scope};
@@ -101,11 +101,11 @@ impl Records {
 /// A command must show at once, also in a paused task. Results that the validator will discard count for nothing.
 fn with_settings(mut status: Status, settings: Settings) -> Status {
     let mode = if settings.is_urgent { Mode::Full } else { settings.mode.unwrap_or_default() };
-    if settings.min_round > status.min_round || (mode.follows_changes() && !status.mode.follows_changes()) {
-        (status.tables, status.validated, status.n_round_rows) = (None, None, 0);
+    if settings.min_pass > status.min_pass || (mode.follows_changes() && !status.mode.follows_changes()) {
+        (status.tables, status.validated, status.n_pass_rows) = (None, None, 0);
     }
-    // Without a budget of the operator's, that of the first round depends on the source's headroom.
-    let budget = settings.budget.or(status.is_first_round().then_some(status.budget));
+    // Without a budget of the operator's, that of the first pass depends on the source's headroom.
+    let budget = settings.budget.or(status.is_first_pass().then_some(status.budget));
     Status {
         mode,
         budget: if settings.is_urgent { Budget::UNLIMITED } else { budget.unwrap_or_default() },
@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn a_result_that_will_be_discarded_is_not_valid() {
         let status = Status { mode: Mode::Once, tables: Some(TableCounts::default()), ..Status::default() };
-        for (mode, min_round, is_valid) in [(Mode::Once, 0, true), (Mode::Once, 2, false), (Mode::Full, 0, false)] {
-            let settings = Settings { mode: Some(mode), min_round, ..Settings::default() };
+        for (mode, min_pass, is_valid) in [(Mode::Once, 0, true), (Mode::Once, 2, false), (Mode::Full, 0, false)] {
+            let settings = Settings { mode: Some(mode), min_pass, ..Settings::default() };
             assert_eq!(with_settings(status.clone(), settings).verdict(None) == Verdict::Valid, is_valid);
         }
     }

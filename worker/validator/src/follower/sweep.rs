@@ -1,4 +1,4 @@
-//! Glances at the changed rows of many tables in a few round trips, so that a pass does not take longer with every
+//! Glances at the changed rows of many tables in a few round trips, so that an iteration does not take longer with every
 //! table that it touches. It only removes keys whose rows are equal; the follower examines the rest table by table.
 
 use std::collections::BTreeMap;

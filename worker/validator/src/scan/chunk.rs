@@ -9,7 +9,7 @@ use dm_validation::{
     reader::{Chunk, Reader},
     row::Key,
     rule::Outcome,
-    table_plan::{Pass, Server},
+    table_plan::{Traversal, Server},
 };
 
 use crate::{
@@ -37,14 +37,14 @@ enum Rows<'a> {
 }
 
 /// Returns the number of source rows.
-pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, chunk: Chunk) -> Result<u64> {
+pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, traversal: Traversal, chunk: Chunk) -> Result<u64> {
     let mut checkout = job.context.check_out_for_scan().await?;
-    let [source, target] = read(&job, &mut checkout.servers, &comparison, &pass, &chunk, None).await?;
+    let [source, target] = read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
         settle(&job, &mut checkout, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
-            let [source, target] = read(&job, &mut checkout.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
+            let [source, target] = read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, Some(buckets)).await?;
             settle(&job, &mut checkout, &comparison, source.suspects(&target).unwrap_or_default()).await?;
         }
     }
@@ -56,27 +56,27 @@ async fn read(
     job: &Job,
     servers: &mut Servers,
     comparison: &Comparison,
-    pass: &Pass,
+    traversal: &Traversal,
     chunk: &Chunk,
     only: Option<BTreeSet<usize>>,
 ) -> Result<[Digest; 2]> {
     let source = Side::Shards(job, &mut servers.sources, comparison);
     let target = Side::Table(&mut servers.target, &comparison.plan.target);
-    digests(source, target, pass, chunk, only).await
+    digests(source, target, traversal, chunk, only).await
 }
 
-/// The digests of the source and of the target. The pass's `driver` side is read by range. With `looks_up`, the other
+/// The digests of the source and of the target. The traversal's `driver` side is read by range. With `looks_up`, the other
 /// side is read by the keys found there, if they fit into memory.
 pub(crate) async fn digests(
     mut source: Side<'_>,
     mut target: Side<'_>,
-    pass: &Pass,
+    traversal: &Traversal,
     chunk: &Chunk,
     only: Option<BTreeSet<usize>>,
 ) -> Result<[Digest; 2]> {
     let range = Rows::Range(chunk);
     let (mut of_source, mut of_target) = (Digest::new(only.clone()), Digest::new(only));
-    match (pass.looks_up, pass.driver) {
+    match (traversal.looks_up, traversal.driver) {
         (false, _) => {
             tokio::try_join!(source.read(range, &mut of_source), target.read(range, &mut of_target))?;
         }

@@ -128,14 +128,14 @@ impl Session<'_> {
     /// Records a table's result, stops its scan, and answers the requests that wait for it.
     fn finish(&mut self, table: &TableName, state: TableState, notes: Vec<String>) {
         debug!(%table, ?state, "table validated");
-        let round = self.jobs.round_of_scan(table).unwrap_or(self.status.round);
+        let pass = self.jobs.pass_of_scan(table).unwrap_or(self.status.pass);
         self.jobs.stop_scans(|name| name == table);
         self.finished.insert(table.clone());
         for reply in self.inbox.unanswered.remove(table).unwrap_or_default() {
             // Whoever asked may have given up.
             let _ = reply.send(Some(state.clone()));
         }
-        self.ledger.finish(table, round, state, notes);
+        self.ledger.finish(table, pass, state, notes);
     }
 
     /// Returns the error if it ends the session.
@@ -157,9 +157,9 @@ impl Session<'_> {
             (JobKind::Follower, _, error @ (Error::BinlogLost | Error::Decode(_))) => {
                 warn!(error = %Chain(&error), "changes cannot be validated, so all tables are compared again");
                 self.reset(|_| true);
-                // Without `validated`, the follower restarts at the binlog's end. `recovery_round` demands one more
-                // round to cover the gap, even in the mode that otherwise only follows changes.
-                (self.status.validated, self.status.recovery_round) = (None, self.status.round + 1);
+                // Without `validated`, the follower restarts at the binlog's end. `recovery_pass` demands one more
+                // pass to cover the gap, even in the mode that otherwise only follows changes.
+                (self.status.validated, self.status.recovery_pass) = (None, self.status.pass + 1);
             }
             // A source closes a stream that is not read for a while. The next step opens it again.
             // The tables of a bundle are scanned one by one, which shows whether the error concerns one of them.

@@ -1,7 +1,7 @@
 //! The running jobs of a session. Removing a job aborts it, and its remaining events no longer count.
 //!
 //! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog changes. `Scan`
-//! compares a whole table, as part of a round. `Recheck` compares rows that differed earlier, and `Repair` rewrites
+//! compares a whole table, as part of a pass. `Recheck` compares rows that differed earlier, and `Repair` rewrites
 //! them in the target. `TargetWatch` reads the target's binlog. `Bundle` scans many small tables at once, and
 //! `Headroom` measures the servers' load.
 
@@ -28,12 +28,12 @@ pub(super) enum JobKind {
     Follower,
     Scan {
         table: TableName,
-        round: u64,
+        pass: u64,
     },
     /// A table whose scan is stopped leaves `tables`, and what the job reports about it no longer counts.
     Bundle {
         tables: BTreeSet<TableName>,
-        round: u64,
+        pass: u64,
     },
     Headroom,
     Recheck,
@@ -89,11 +89,11 @@ impl Jobs {
         self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. } | JobKind::Bundle { .. })).count()
     }
 
-    /// The round in which the table's running scan began.
-    pub(super) fn round_of_scan(&self, name: &TableName) -> Option<u64> {
+    /// The pass in which the table's running scan began.
+    pub(super) fn pass_of_scan(&self, name: &TableName) -> Option<u64> {
         self.running.values().find_map(|(kind, _)| match kind {
-            JobKind::Scan { table, round } => (table == name).then_some(*round),
-            JobKind::Bundle { tables, round } => tables.contains(name).then_some(*round),
+            JobKind::Scan { table, pass } => (table == name).then_some(*pass),
+            JobKind::Bundle { tables, pass } => tables.contains(name).then_some(*pass),
             JobKind::Follower | JobKind::Headroom | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => None,
         })
     }

@@ -1,10 +1,10 @@
-//! When a session lists the tables, begins and ends rounds, and starts its jobs.
+//! When a session lists the tables, begins and ends passes, and starts its jobs.
 //!
 //! The follower has compared the changed rows up to `validated`.
 //!
-//! `Mode::Full` follows changes and repeats rounds. `Mode::Fast` only follows, except for a `recovery_round` after
-//! changes were missed. An operator requests a round by raising `min_round`. While a cutover waits (`is_urgent`),
-//! rounds are not repeated, but tables that another writer has outdated are scanned again.
+//! `Mode::Full` follows changes and repeats passes. `Mode::Fast` only follows, except for a `recovery_pass` after
+//! changes were missed. An operator requests a pass by raising `min_pass`. While a cutover waits (`is_urgent`),
+//! passes are not repeated, but tables that another writer has outdated are scanned again.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -37,7 +37,7 @@ impl Session<'_> {
     /// The follower comes first: a scan only counts if all changes after its start are followed.
     pub(super) async fn start_jobs(&mut self) -> Result<()> {
         self.start_follower().await?;
-        self.turn_round().await?;
+        self.advance_pass().await?;
         self.list().await?;
         if self.uses_headroom && !self.jobs.has(&JobKind::Headroom) {
             self.jobs.spawn(JobKind::Headroom, headroom::run);
@@ -84,7 +84,7 @@ impl Session<'_> {
                 }
                 // The source has failed over.
                 if self.status.validated.is_some() {
-                    self.status.recovery_round = self.status.round + 1;
+                    self.status.recovery_pass = self.status.pass + 1;
                 }
                 info!(location = %start, "validation of changes begins, and earlier results are discarded");
                 self.reset(|_| true);
@@ -96,25 +96,25 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Ends the round if it is complete, or begins one if that is due.
-    async fn turn_round(&mut self) -> Result<()> {
-        let Status { round, finished_round, min_round, recovery_round, mode, .. } = self.status;
-        let has_rested = self.round_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
-        let repeats = finished_round == round && mode == Mode::Full && has_rested && !self.is_urgent;
-        if self.runs_rounds() && (round < min_round.max(recovery_round).max(1) || repeats) {
+    /// Ends the pass if it is complete, or begins one if that is due.
+    async fn advance_pass(&mut self) -> Result<()> {
+        let Status { pass, finished_pass, min_pass, recovery_pass, mode, .. } = self.status;
+        let has_rested = self.pass_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
+        let repeats = finished_pass == pass && mode == Mode::Full && has_rested && !self.is_urgent;
+        if self.runs_passes() && (pass < min_pass.max(recovery_pass).max(1) || repeats) {
             let end = self.source_end().await;
             // A source that is only copied needs neither a binlog nor the privilege to read it.
             let (uuid, end) = if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
             if !mode.follows_changes() {
                 (self.status.validated, self.status.source_uuid) = (end.clone(), uuid.unwrap_or_default());
             }
-            // A scan that resumes from a `cursor` read some rows before `end`. Such a round does not cover all changes
+            // A scan that resumes from a `cursor` read some rows before `end`. Such a pass does not cover all changes
             // up to `end`, so the follower must not skip them.
-            self.round_start = end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
-            (self.status.round, self.is_listed) = (min_round.max(round + 1), false);
-        } else if finished_round < round && self.is_listed && self.is_round_complete() {
-            (self.status.finished_round, self.round_ended_at) = (round, Instant::now());
-            if finished_round == 0 {
+            self.pass_start = end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
+            (self.status.pass, self.is_listed) = (min_pass.max(pass + 1), false);
+        } else if finished_pass < pass && self.is_listed && self.is_pass_complete() {
+            (self.status.finished_pass, self.pass_ended_at) = (pass, Instant::now());
+            if finished_pass == 0 {
                 info!(n_differences = self.status.differences.n_open, "first validation pass finished");
             }
             self.skip_scanned_changes();
@@ -122,17 +122,17 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Detached and stuck tables do not keep the others from their next round.
-    fn is_round_complete(&self) -> bool {
+    /// Detached and stuck tables do not keep the others from their next pass.
+    fn is_pass_complete(&self) -> bool {
         let (progress, repeats) = (self.inbox.progress.borrow(), self.status.mode == Mode::Full);
-        let mut unfinished = self.ledger.tables().filter(|it| it.round < self.status.round).map(|it| &it.source);
+        let mut unfinished = self.ledger.tables().filter(|it| it.pass < self.status.pass).map(|it| &it.source);
         unfinished.all(|table| repeats && (progress.is_detached(table) || self.ledger.is_stuck(table)))
     }
 
-    /// A follower that is a whole round behind skips what the round has compared.
+    /// A follower that is a whole pass behind skips what the pass has compared.
     fn skip_scanned_changes(&mut self) {
-        let (Some(start), Some(validated)) = (self.round_start.take(), &self.status.validated) else { return };
-        let has_covered_all = self.ledger.tables().all(|table| table.round >= self.status.round);
+        let (Some(start), Some(validated)) = (self.pass_start.take(), &self.status.validated) else { return };
+        let has_covered_all = self.ledger.tables().all(|table| table.pass >= self.status.pass);
         // Within one binlog file, reading on is cheap.
         if has_covered_all
             && validated.position.is_before(&start.position)
@@ -187,10 +187,10 @@ impl Session<'_> {
         self.deferred.retain(|_, (until, _)| *until > Instant::now());
         self.finished.clear();
         self.queue = self.inbox.unanswered.keys().cloned().collect();
-        if self.runs_rounds() {
-            // `due` yields the tables without a result and, given a round, also those whose result is older.
-            let round = Some(self.status.round).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
-            self.queue.extend(self.ledger.due(round).cloned());
+        if self.runs_passes() {
+            // `due` yields the tables without a result and, given a pass, also those whose result is older.
+            let pass = Some(self.status.pass).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
+            self.queue.extend(self.ledger.due(pass).cloned());
             if self.is_urgent {
                 self.queue.extend(self.ledger.outdated().cloned());
             }
@@ -215,7 +215,7 @@ impl Session<'_> {
                 .await?;
             let cursor = self.begin_scan(&table);
             self.jobs
-                .spawn(JobKind::Scan { table, round: self.status.round }, |job| scan::run(job, entry, cursor, open));
+                .spawn(JobKind::Scan { table, pass: self.status.pass }, |job| scan::run(job, entry, cursor, open));
         }
         Ok(())
     }
@@ -235,7 +235,7 @@ impl Session<'_> {
             let differing = self.store.tables_with(&DifferenceState::OPEN).await?;
             entries.retain(|entry| !differing.contains(&entry.shard.name));
         }
-        self.jobs.spawn(JobKind::Bundle { tables, round: self.status.round }, |job| bundle::run(job, entries));
+        self.jobs.spawn(JobKind::Bundle { tables, pass: self.status.pass }, |job| bundle::run(job, entries));
         Ok(())
     }
 
@@ -250,7 +250,7 @@ impl Session<'_> {
 
     fn is_ready(&self, table: &TableName) -> bool {
         let must_wait = self.deferred.contains_key(table) || self.inbox.progress.borrow().is_detached(table);
-        !must_wait && !self.finished.contains(table) && self.jobs.round_of_scan(table).is_none()
+        !must_wait && !self.finished.contains(table) && self.jobs.pass_of_scan(table).is_none()
     }
 
     /// A table gets one attempt in a bundle, unless replication waits for it. A bundle could exceed a rate limit.

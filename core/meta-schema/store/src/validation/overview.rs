@@ -40,8 +40,8 @@ impl ValidationStore {
             self.scope.table(VALIDATION)
         );
         for row in self.rows::<Row>(&sql).await? {
-            let (task, source, mode, budget, is_stopped, min_round, is_urgent, cutover, is_cut_over) = row;
-            let settings = decode_settings((mode, budget, is_stopped, min_round, is_urgent, cutover, is_cut_over))?;
+            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) = row;
+            let settings = decode_settings((mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over))?;
             overview.settings.insert((task, source), settings);
         }
         let table = self.scope.table(DIFFERENCE);

@@ -18,7 +18,7 @@ use dm_validation::{
     record::RowKey,
     repair::{Action, correction},
     row::{Found, Key, Row},
-    table_plan::{Pass, Server},
+    table_plan::{Traversal, Server},
 };
 
 use super::{
@@ -112,16 +112,16 @@ impl<'a> Walk<'a> {
     }
 
     async fn walk(&mut self) -> Result<()> {
-        for pass in self.table.plan.passes() {
-            let (mut lower, mut driver) = (None, pass.driver);
+        for traversal in self.table.plan.traversals() {
+            let (mut lower, mut driver) = (None, traversal.driver);
             loop {
-                let mut upper = self.bound(&pass, driver, lower.as_ref()).await?;
+                let mut upper = self.bound(&traversal, driver, lower.as_ref()).await?;
                 // The target may have many new rows after the former source's last one.
-                if upper.is_none() && !pass.looks_up && driver == Server::Source {
+                if upper.is_none() && !traversal.looks_up && driver == Server::Source {
                     driver = Server::Target;
-                    upper = self.bound(&pass, driver, lower.as_ref()).await?;
+                    upper = self.bound(&traversal, driver, lower.as_ref()).await?;
                 }
-                Box::pin(self.chunk(&pass, &Chunk { lower, upper: upper.clone() })).await?;
+                Box::pin(self.chunk(&traversal, &Chunk { lower, upper: upper.clone() })).await?;
                 if upper.is_none() {
                     break;
                 }
@@ -132,39 +132,39 @@ impl<'a> Walk<'a> {
     }
 
     /// `None` if the rest of the table is one chunk.
-    async fn bound(&mut self, pass: &Pass, driver: Server, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
+    async fn bound(&mut self, traversal: &Traversal, driver: Server, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
         let server = match driver {
             Server::Source => &mut self.servers.source,
             Server::Target => &mut self.servers.target,
         };
-        Ok(server.bound(&self.table.plan.readers(driver)[0], &pass.order, lower, CHUNK_ROWS).await?)
+        Ok(server.bound(&self.table.plan.readers(driver)[0], &traversal.order, lower, CHUNK_ROWS).await?)
     }
 
-    async fn chunk(&mut self, pass: &Pass, chunk: &Chunk) -> Result<()> {
-        let [source, target] = self.digests(pass, chunk, None).await?;
-        if !pass.looks_up || pass.driver == Server::Target {
+    async fn chunk(&mut self, traversal: &Traversal, chunk: &Chunk) -> Result<()> {
+        let [source, target] = self.digests(traversal, chunk, None).await?;
+        if !traversal.looks_up || traversal.driver == Server::Target {
             self.tally.n_compared += target.n_rows();
         }
         if let Some(suspects) = source.suspects(&target) {
-            return Box::pin(self.settle(pass, suspects)).await;
+            return Box::pin(self.settle(traversal, suspects)).await;
         }
         for buckets in source.rereads(&target) {
-            let [source, target] = self.digests(pass, chunk, Some(buckets)).await?;
-            Box::pin(self.settle(pass, source.suspects(&target).unwrap_or_default())).await?;
+            let [source, target] = self.digests(traversal, chunk, Some(buckets)).await?;
+            Box::pin(self.settle(traversal, source.suspects(&target).unwrap_or_default())).await?;
         }
         Ok(())
     }
 
-    async fn digests(&mut self, pass: &Pass, chunk: &Chunk, only: Option<BTreeSet<usize>>) -> Result<[Digest; 2]> {
+    async fn digests(&mut self, traversal: &Traversal, chunk: &Chunk, only: Option<BTreeSet<usize>>) -> Result<[Digest; 2]> {
         let source = Side::Table(&mut self.servers.source, self.table.in_source());
         let target = Side::Table(&mut self.servers.target, &self.table.plan.target);
-        Ok(Box::pin(digests(source, target, pass, chunk, only)).await?)
+        Ok(Box::pin(digests(source, target, traversal, chunk, only)).await?)
     }
 
     /// Repairs the suspects, each of which comes with whether the former source and the target have its key.
-    async fn settle(&mut self, pass: &Pass, suspects: Vec<(Key, [bool; 2])>) -> Result<()> {
-        // An earlier pass has covered the keys of the former source.
-        let wants_only_missing = pass.looks_up && pass.driver == Server::Target;
+    async fn settle(&mut self, traversal: &Traversal, suspects: Vec<(Key, [bool; 2])>) -> Result<()> {
+        // An earlier traversal has covered the keys of the former source.
+        let wants_only_missing = traversal.looks_up && traversal.driver == Server::Target;
         let mut suspects = BTreeMap::from_iter(suspects);
         suspects.retain(|key, sides| !((wants_only_missing && sides[0]) || self.blocked.contains(key)));
         let keys: Vec<Key> = suspects.keys().cloned().collect();

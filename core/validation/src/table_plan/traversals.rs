@@ -1,4 +1,4 @@
-//! How a table is cut into chunks. The choice affects only the cost: every list of passes finds all suspects.
+//! How a table is cut into chunks. The choice affects only the cost: every list of traversals finds all suspects.
 //!
 //! The validator compares source and target one chunk at a time; *suspects* are keys whose rows mismatch.
 //! Reading the same range on both sides is cheapest, but needs the same sort order. Otherwise the keys of one side are
@@ -19,7 +19,7 @@ pub enum Server {
 
 /// One walk through a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pass {
+pub struct Traversal {
     /// The side whose rows give the bounds of the chunks.
     pub driver: Server,
     /// The fields by which it is cut. Without any, the table is one chunk.
@@ -29,14 +29,14 @@ pub struct Pass {
 }
 
 impl TablePlan {
-    /// The passes for the plan's scope. `Table` is a target table with one source table. If it has several, `Shard`
+    /// The traversals for the plan's scope. `Table` is a target table with one source table. If it has several, `Shard`
     /// covers the rows of one of them and `AllShards` the extra rows; without a unique key, `AllShards` covers all
     /// rows.
-    pub fn passes(&self) -> Vec<Pass> {
+    pub fn traversals(&self) -> Vec<Traversal> {
         let first_order = |reader| self.orders(reader).next().unwrap_or_default();
         let (of_source, of_target) = (first_order(&self.sources[0]), first_order(&self.target));
-        let ranges = |driver, order| Pass { driver, order, looks_up: false };
-        let lookups = |driver, order| Pass { driver, order, looks_up: true };
+        let ranges = |driver, order| Traversal { driver, order, looks_up: false };
+        let lookups = |driver, order| Traversal { driver, order, looks_up: true };
         let has_same_index = self.orders(&self.target).any(|order| order.first() == of_source.first());
         match self.scope {
             Scope::Shard if self.has_unique_key => vec![lookups(Server::Source, of_source)],
