@@ -76,8 +76,11 @@ async fn n_executed(pair: &Pair, counter: &str) -> Result<u64> {
     Ok(row.context("no such counter")?.1)
 }
 
+/// DM needs no lock if it finds a moment without commits that lasts for three round trips (ADR 104).
+/// `mysql_that_always_commits_is_paused_without_errors` covers a source that has no such moment.
+///
 /// In the table without a key, a view at a wrong position loses or repeats rows.
-async fn mysql_is_not_locked_under_writes(source: Version) -> Result<()> {
+async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()> {
     let pair = start(source, "auto").await?;
     // Each commit stays in the binlog for a while before it is visible.
     pair.source.execute_as_root(&["SET GLOBAL binlog_group_commit_sync_delay = 5000"]).await?;
@@ -86,7 +89,8 @@ async fn mysql_is_not_locked_under_writes(source: Version) -> Result<()> {
         async || anyhow::Ok(n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?);
     let (n_before, is_done, mut conn) = (n_locks().await?, Cell::new(false), pair.source.session().await?);
     let write = async {
-        // The long pauses are moments without commits also on a machine whose round trips outlast the short ones.
+        // The short pauses make DM's attempts race with commits. The long pause lets an attempt
+        // succeed on a slow machine, too.
         let pauses = ["0.01"; 30].into_iter().chain(["0.5"]).cycle();
         for seconds in pauses.take_while(|_| !is_done.get()) {
             conn.query_drop("INSERT INTO app.t VALUES (4)").await?;
@@ -100,13 +104,13 @@ async fn mysql_is_not_locked_under_writes(source: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn mysql_5_7_is_not_locked_under_writes() -> Result<()> {
-    mysql_is_not_locked_under_writes(Version::MYSQL_5_7).await
+async fn mysql_5_7_is_not_locked_if_its_writer_pauses() -> Result<()> {
+    mysql_is_not_locked_if_its_writer_pauses(Version::MYSQL_5_7).await
 }
 
 #[tokio::test]
-async fn mysql_8_4_is_not_locked_under_writes() -> Result<()> {
-    mysql_is_not_locked_under_writes(Version::MYSQL_8_4).await
+async fn mysql_8_4_is_not_locked_if_its_writer_pauses() -> Result<()> {
+    mysql_is_not_locked_if_its_writer_pauses(Version::MYSQL_8_4).await
 }
 
 /// The writers' transactions take two tables in both orders, so `LOCK TABLES` would deadlock.
