@@ -114,8 +114,13 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     task.run_pass().await?;
 
     refused(&task, "cutover t --block external --reverse", "reverse").await?;
-    let report = task.dmctl("cutover t --block external --quiet-time 200ms").await?.to_string();
-    ensure!(report.contains("`app`.`users`.`ssn`") && !report.contains("lacks unique keys"), "{report}");
+    let report = task.dmctl("cutover t --block external --quiet-time 200ms").await?;
+    ensure!(report.to_string().contains("`app`.`users`.`ssn`"), "{report}");
+
+    // The target lacks the unique key and the CHECK on `ssn`, which must not count as differences.
+    let mut items = report["cutover"]["checklist"]["items"].as_array().into_iter().flatten();
+    ensure!(items.any(|item| item["name"] == "schema" && item["state"] == "ok"), "{report}");
+
     it.same("users", "id, name, a").await
 }
 
