@@ -1,7 +1,6 @@
 //! What a step waits for, as the status shows it: the step's own words, and the transactions that hold it up.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The transactions that can hold up a wait.
@@ -40,11 +39,11 @@ impl Wait {
 
     /// The clause that names the transactions, with its leading semicolon. Empty if none is known.
     pub(crate) fn clause(&self) -> String {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).clause().to_owned()
+        self.state.lock().clause().to_owned()
     }
 
     pub(crate) fn blockers(&self) -> Option<Blockers> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).blockers
+        self.state.lock().blockers
     }
 
     /// Records the result of a look, or forgets it.
@@ -53,7 +52,7 @@ impl Wait {
     }
 
     fn change(&self, apply: impl FnOnce(&mut State)) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         apply(&mut state);
         let text = format!("{}{}", state.what, state.clause());
         self.shown.send_if_modified(|shown| std::mem::replace(shown, text.clone()) != text);

@@ -9,12 +9,7 @@ pub mod lanes;
 pub mod operator_pod;
 pub mod task_lock;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    ops::Deref,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::{BTreeMap, HashMap}, ops::Deref, sync::Arc, time::Duration};
 
 use dm_config::SecretKey;
 use dm_model::MasterName;
@@ -25,6 +20,7 @@ use dm_runtime::{
     tls::Tls,
 };
 use dm_state::scheduler::Millis;
+use parking_lot::Mutex;
 use tokio::{
     runtime::{self, Handle},
     sync::watch,
@@ -142,7 +138,7 @@ impl Context {
     /// an urgent request never waits for the threads or the HTTP/2 streams of ordinary ones.
     pub fn channel(&self, addr: &str) -> Result<Channel, Error> {
         let key = (Handle::current().id(), addr.to_owned());
-        let mut channels = self.shared.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.shared.channels.lock();
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }

@@ -1,18 +1,14 @@
 //! Records the workload for `dmctl check-statements`, in memory. A session only hashes its statement; one thread parses
 //! those that the sampler chooses. No session ever waits for that thread.
 
-use std::{
-    io::{self, Write},
-    sync::{Arc, Mutex, PoisonError},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{io::{self, Write}, sync::Arc, thread, time::{Duration, Instant}};
 
 use anyhow::Result;
 use dm_proxy_protocol::SessionTracker;
 use dm_proxy_sessions::{Recorder, login::Identity};
 use dm_workload::{Form, Recorded, Sample, Sampler, Settings, Shape, Sql, Workload};
 use flate2::{Compression, write::GzEncoder};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 /// Statements of up to 64 KiB that wait for the thread.
@@ -78,7 +74,7 @@ impl Recorder for SessionRecorder {
             self.settings.apply(&String::from_utf8_lossy(text));
         }
         let (shape, Recording { sampler, queue }) = (Shape::of(database, &self.settings, text), &self.recording);
-        sampler.lock().unwrap_or_else(PoisonError::into_inner).on_call(shape, |n_calls| {
+        sampler.lock().on_call(shape, |n_calls| {
             let Ok(slot) = queue.try_reserve() else { return false };
             slot.send(Job::Record { database: database.to_vec(), settings: self.settings.clone(), sql, n_calls });
             true

@@ -1,25 +1,14 @@
 //! Our own processes in tests: they are started from the build folder and ended by their ids, and their logs are kept
 //! until the folder is removed.
 
-use std::{
-    fs::{self, File},
-    net::TcpListener,
-    ops::Range,
-    os::{
-        linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixListener},
-    },
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{fs::{self, File}, net::TcpListener, ops::Range, os::{linux::net::SocketAddrExt, unix::net::{SocketAddr, UnixListener}}, path::{Path, PathBuf}, process::{Child, Command, Stdio}, time::{Duration, Instant}};
 
 use anyhow::{Context, Result, bail};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use parking_lot::Mutex;
 
 /// A running process with its log file. Dropping it sends SIGKILL.
 #[derive(Debug)]
@@ -184,7 +173,7 @@ pub fn free_port() -> Result<u16> {
     const BLOCK: u16 = 20;
     /// The unused ports of each block of this process, and the abstract socket whose name reserves the block.
     static RESERVED: Mutex<Vec<(Range<u16>, UnixListener)>> = Mutex::new(Vec::new());
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = RESERVED.lock();
     for _ in PORTS {
         let mut unused = reserved.iter_mut().flat_map(|(ports, _)| ports);
         if let Some(port) = unused.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {

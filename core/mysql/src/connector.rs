@@ -14,14 +14,11 @@ pub mod packet_buffers;
 pub mod password;
 pub mod session_setup;
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_config::db::{DbConfig, TlsConfig};
 use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable};
+use parking_lot::{Mutex, MutexGuard};
 
 use self::session_setup::{ForeignKeyChecks, Purpose};
 use crate::{
@@ -234,7 +231,7 @@ type Account = (String, u16, String);
 /// The accounts of this process whose method the library handles correctly.
 fn library_accounts() -> MutexGuard<'static, BTreeSet<Account>> {
     static ACCOUNTS: Mutex<BTreeSet<Account>> = Mutex::new(BTreeSet::new());
-    ACCOUNTS.lock().unwrap_or_else(PoisonError::into_inner)
+    ACCOUNTS.lock()
 }
 
 /// The library lacks `sha256_password` and `cert-allowed-cn`, and spoils one in 256 nonces of ed25519 and parsec, which

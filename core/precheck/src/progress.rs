@@ -1,12 +1,8 @@
 //! How far the prechecks on this master have come. dmctl shows it while it waits.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::{Arc, Weak, atomic::{AtomicU64, Ordering}}};
+
+use parking_lot::Mutex;
 
 /// The running prechecks, by the name of the task.
 #[derive(Debug, Default)]
@@ -23,7 +19,7 @@ impl Prechecks {
     /// The precheck is listed until the result is dropped.
     pub fn begin(&self, task: &str) -> Arc<Steps> {
         let steps = Arc::new(Steps::default());
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, steps| steps.strong_count() > 0);
         all.insert(task.to_owned(), Arc::downgrade(&steps));
         steps
@@ -31,7 +27,7 @@ impl Prechecks {
 
     /// How many steps are finished, and how many are known so far.
     pub fn of(&self, task: &str) -> Option<(u64, u64)> {
-        let steps = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(task)?.upgrade()?;
+        let steps = self.0.lock().get(task)?.upgrade()?;
         Some((steps.n_finished.load(Ordering::Relaxed), steps.n_known.load(Ordering::Relaxed)))
     }
 }

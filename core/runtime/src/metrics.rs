@@ -4,15 +4,9 @@
 //! The text is Prometheus's classic form (0.0.4) and a metric has the very name it was registered with: DM's counters do not
 //! all end in `_total`, and dashboards ask for them by name.
 
-use std::{
-    fmt, fs,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fmt, fs, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::{Duration, SystemTime, UNIX_EPOCH}};
 
+use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
 use tokio::time::Instant;
 
@@ -53,12 +47,12 @@ impl Metrics {
 
     /// Registers metrics; called once per part at its start.
     pub fn register(&self, add: impl FnOnce(&mut Registry)) {
-        add(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
+        add(&mut self.registry.lock());
     }
 
     /// As [`register`](Self::register), without the prefix.
     pub fn register_of_tools(&self, add: impl FnOnce(&mut Registry)) {
-        add(&mut self.of_tools.lock().unwrap_or_else(PoisonError::into_inner));
+        add(&mut self.of_tools.lock());
     }
 
     /// The text of `/metrics`.
@@ -66,7 +60,7 @@ impl Metrics {
         let expected_bytes = self.last_size_bytes.load(Ordering::Relaxed);
         let mut out = ClassicText::with_capacity(expected_bytes + expected_bytes / 8);
         for registry in [&self.registry, &self.of_tools] {
-            let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+            let registry = registry.lock();
             if let Err(error) = text::encode_registry(&mut out, &registry) {
                 return format!("# cannot encode metrics: {error}\n");
             }
@@ -115,7 +109,7 @@ impl Default for CpuUsage {
 impl CpuUsage {
     /// Of the last complete interval; before that, since the start.
     pub fn percent(&self) -> f64 {
-        let mut span = self.span.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut span = self.span.lock();
         let (took, used) = (span.since.elapsed(), cpu_time());
         let percent = used.saturating_sub(span.used).as_secs_f64() / took.as_secs_f64().max(0.001) * 100.0;
         if took >= CPU_SPAN {

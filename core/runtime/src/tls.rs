@@ -12,12 +12,9 @@ mod files;
 mod pinned;
 mod server_name;
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{io, sync::Arc, time::{Duration, Instant}};
 
+use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -139,7 +136,7 @@ impl Tls {
 
     /// The newest files that can be used.
     fn configs(&self) -> (Option<Arc<ServerConfig>>, Arc<ClientConfig>) {
-        let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.inner.state.lock();
         if state.looked.elapsed() >= LOOK_PERIOD {
             state.looked = Instant::now();
             self.look(&mut state);

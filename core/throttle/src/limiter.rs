@@ -1,15 +1,10 @@
 //! Makes the tasks that share a rate limit wait. Without a limit, each call costs one atomic load.
 
-use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering::Relaxed}}, time::Duration};
 
 use dm_config::task::throttle::Rate;
 use dm_insight::throttle::{Gauge, Measure, Work};
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -152,7 +147,7 @@ impl Limiter {
     }
 
     fn with_state<T>(&self, act: impl FnOnce(&mut State, Duration) -> T) -> T {
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.lock();
         let now = state.origin.get_or_insert_with(Instant::now).elapsed();
         act(&mut state, now)
     }

@@ -3,14 +3,10 @@
 //! The monotonic clock stays correct, as on a machine whose time is changed. Processes read their file about once a
 //! second. If the library is not installed, a plan that changes clocks is refused.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, fs, path::{Path, PathBuf}, sync::Arc};
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 
 #[derive(Debug, Clone)]
 pub struct Clocks {
@@ -57,12 +53,12 @@ impl Clocks {
 
     /// Remembers that the clock of this process was changed.
     pub fn note_jump(&self, pid: u32) {
-        self.jumped.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
+        self.jumped.lock().insert(pid);
     }
 
     /// Whether the clock of this process was ever changed.
     pub fn has_jumped(&self, pid: u32) -> bool {
-        self.jumped.lock().unwrap_or_else(PoisonError::into_inner).contains(&pid)
+        self.jumped.lock().contains(&pid)
     }
 
     /// Sets a clock to the true time plus this number of seconds.

@@ -4,13 +4,7 @@
 //! Dropping it ends every process by its id and removes namespaces and folders. The servers' process ids are written to
 //! a file, so that the next run can end them if this one is killed.
 
-use std::{
-    fs,
-    net::{Ipv4Addr, SocketAddrV4},
-    path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
-};
+use std::{fs, net::{Ipv4Addr, SocketAddrV4}, path::{Path, PathBuf}, time::{Duration, Instant}};
 
 use anyhow::{Context, Result};
 use dm_proto::pb::{QueryStatusListResponse, Stage, UnitType};
@@ -23,6 +17,7 @@ use dm_tests::{
     wait,
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
+use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use super::{
@@ -220,7 +215,7 @@ impl Environment {
 
     /// The nodes. The lock must never be held while waiting.
     pub fn nodes(&self) -> MutexGuard<'_, Nodes> {
-        self.nodes.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     pub fn dmctl(&self) -> Dmctl {

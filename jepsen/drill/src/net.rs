@@ -9,14 +9,10 @@
 pub mod cleanup;
 pub mod filter;
 
-use std::{
-    collections::BTreeMap,
-    net::Ipv4Addr,
-    process::{Command, Stdio},
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, net::Ipv4Addr, process::{Command, Stdio}, sync::Arc};
 
 use anyhow::{Context, Result, bail, ensure};
+use parking_lot::Mutex;
 
 use super::plan::generate::Ground;
 

@@ -5,15 +5,13 @@
 //! as skipped. If it cannot be ended, the run ends, because later results would mean nothing; what happened until then
 //! is kept.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_proto::pb::QueryStatusResponse;
 use dm_tests::wait;
 use fastrand::Rng;
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
 use super::{
@@ -53,13 +51,13 @@ pub async fn play(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> 
     let happened = Mutex::new(Vec::new());
     let over = |fault: Happened| {
         say(&line(&fault));
-        happened.lock().unwrap_or_else(PoisonError::into_inner).push(fault);
+        happened.lock().push(fault);
     };
     // Each step holds this lock until the cluster has recovered, and a flood holds it exclusively.
     let active = RwLock::new(());
     let groups = Group::ALL.map(|group| play_group(gauges, plan, group, &active, &over));
     let played = futures::future::try_join_all(groups).await.map(|_| ());
-    let mut happened = happened.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut happened = happened.into_inner();
     happened.sort_by_key(|fault| fault.begin_ms);
     (happened, played)
 }

@@ -8,16 +8,12 @@ mod relay;
 pub mod stability;
 pub(crate) mod validation;
 
-use std::{
-    fs::File,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fs::File, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_tests::http;
 use mysql_async::{Conn, prelude::Queryable};
+use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
 use super::{
@@ -62,7 +58,7 @@ pub struct Samples(Arc<Mutex<Seen>>);
 
 impl Samples {
     pub fn with<T>(&self, f: impl FnOnce(&mut Seen) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 
     /// The newest tick of each source in the target.

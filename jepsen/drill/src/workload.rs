@@ -13,13 +13,9 @@ pub mod shop;
 pub mod source;
 pub mod source_moves;
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::{Duration, Instant}};
+
+use parking_lot::Mutex;
 
 use super::history::{Asked, Completion, Operation};
 
@@ -57,7 +53,7 @@ impl Record {
     pub fn done(&self, process: u64, asked: Asked, invoked: u64, completion: Completion) -> u64 {
         let is_open = matches!(completion, Completion::Info { .. });
         let operation = Operation { process, asked, invoked, completion, completed: self.now() };
-        self.operations.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(operation);
+        self.operations.lock().push(operation);
         if is_open { self.process() } else { process }
     }
 
@@ -71,6 +67,6 @@ impl Record {
 
     /// All operations so far, in the order in which they ended.
     pub fn operations(&self) -> Vec<Operation> {
-        self.operations.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.operations.lock().clone()
     }
 }

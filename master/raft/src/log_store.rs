@@ -17,15 +17,7 @@ pub(crate) mod database;
 mod tests;
 pub(crate) mod writer;
 
-use std::{
-    collections::BTreeMap,
-    fmt::Debug,
-    io,
-    ops::{Bound, RangeBounds},
-    os::unix::fs::DirBuilderExt,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError, RwLock},
-};
+use std::{collections::BTreeMap, fmt::Debug, io, ops::{Bound, RangeBounds}, os::unix::fs::DirBuilderExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
@@ -34,6 +26,7 @@ use openraft::{
     RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
+use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
 use self::{
@@ -138,44 +131,32 @@ impl LogStore {
     /// Writes what is in the queue and closes the database, also when there are other clones. Every later request
     /// fails. Blocks.
     pub fn close(&self) {
-        drop(self.shared.open.write().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.shared.open.write().take());
     }
 
     fn send(&self, job: WriteJob) -> io::Result<()> {
-        let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
+        let open = self.shared.open.read();
         open.as_ref().ok_or_else(writer::stopped)?.writer.send(job)
     }
 
     fn database(&self) -> io::Result<Arc<rocksdb::DB>> {
-        let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
+        let open = self.shared.open.read();
         Ok(Arc::clone(&open.as_ref().ok_or_else(writer::stopped)?.database))
-    }
-
-    fn facts(&self) -> std::sync::MutexGuard<'_, LogSummary> {
-        self.shared.facts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn cache(&self) -> std::sync::RwLockReadGuard<'_, Cache> {
-        self.shared.cache.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn cache_mut(&self) -> std::sync::RwLockWriteGuard<'_, Cache> {
-        self.shared.cache.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// To which cluster and node the store belongs; `None` for a new one.
     pub fn identity(&self) -> Option<StoreIdentity> {
-        self.facts().identity.clone()
+        self.shared.facts.lock().identity.clone()
     }
 
     /// The oldest entry in memory. Entries before it are on disk only, or deleted.
     pub(crate) fn first_in_memory(&self) -> Option<u64> {
-        self.cache().first_from(0)
+        self.shared.cache.read().first_from(0)
     }
 
     /// Whether there was a vote or an entry.
     pub fn has_log(&self) -> bool {
-        let facts = self.facts();
+        let facts = self.shared.facts.lock();
         facts.vote.is_some() || facts.last.is_some()
     }
 
@@ -188,18 +169,18 @@ impl LogStore {
             store_uuid: identity.store_uuid.clone(),
         };
         self.put_meta(keys::MARKER.to_vec(), message.encode_to_vec().into()).await.map_err(Error::Write)?;
-        self.facts().identity = Some(identity);
+        self.shared.facts.lock().identity = Some(identity);
         Ok(())
     }
 
     /// The last entry that was removed because a snapshot covers it.
     pub fn purged(&self) -> Option<LogId> {
-        self.facts().purged
+        self.shared.facts.lock().purged
     }
 
     /// The store with which a peer was first seen.
     pub fn peer_store(&self, node: u64) -> Option<String> {
-        self.facts().peers.get(&node).cloned()
+        self.shared.facts.lock().peers.get(&node).cloned()
     }
 
     /// Remembers the store of a peer that was not seen before, on disk. Returns the known store, which is another one
@@ -209,12 +190,12 @@ impl LogStore {
             return Ok(known);
         }
         self.put_meta(keys::peer(node), Bytes::copy_from_slice(store_uuid.as_bytes())).await.map_err(Error::Write)?;
-        Ok(self.facts().peers.entry(node).or_insert_with(|| store_uuid.to_owned()).clone())
+        Ok(self.shared.facts.lock().peers.entry(node).or_insert_with(|| store_uuid.to_owned()).clone())
     }
 
     /// The number of writes, and the latency of synced writes.
     pub fn stats(&self) -> WriteStats {
-        let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
+        let open = self.shared.open.read();
         open.as_ref().map(|open| open.writer.stats()).unwrap_or_default()
     }
 
@@ -227,7 +208,7 @@ impl LogStore {
     /// The entries of `[start, end)`, from memory where possible. At most `max_bytes`, but always the first entry.
     async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let (start, end) = {
-            let facts = self.facts();
+            let facts = self.shared.facts.lock();
             let first = facts.purged.map_or(0, |id| id.index + 1);
             (start.max(first), end.min(facts.last.map_or(0, |id| id.index + 1)))
         };
@@ -238,7 +219,7 @@ impl LogStore {
         let mut next = start;
         while next < end {
             let on_disk_until = {
-                let cache = self.cache();
+                let cache = self.shared.cache.read();
                 let cached = cache.run(next, end, max_bytes);
                 if let Some(last) = cached.last() {
                     next = last.log_id.index + 1;
@@ -354,7 +335,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.facts().vote)
+        Ok(self.shared.facts.lock().vote)
     }
 
     /// Entries are read when they are needed: after a pause the whole log may have to be applied.
@@ -387,7 +368,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let facts = self.facts();
+        let facts = self.shared.facts.lock();
         Ok(LogState { last_purged_log_id: facts.purged, last_log_id: facts.last })
     }
 
@@ -399,18 +380,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::SaveVote { vote: *vote, done })?;
         waiter.await.map_err(|_| writer::stopped())??;
-        self.facts().vote = Some(*vote);
+        self.shared.facts.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let value = committed.map(|id| wire::log_id_to(&id).encode_to_vec()).unwrap_or_default();
-        self.facts().committed = committed;
+        self.shared.facts.lock().committed = committed;
         self.send(WriteJob::PutMeta { key: keys::COMMITTED.to_vec(), value: value.into(), done: None })
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.facts().committed)
+        Ok(self.shared.facts.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -421,7 +402,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut encoded = Vec::new();
         let mut last = None;
         {
-            let mut cache = self.cache_mut();
+            let mut cache = self.shared.cache.write();
             for entry in entries {
                 let bytes = entry_codec::encode(&entry);
                 let id = entry.log_id;
@@ -431,23 +412,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
         }
         if last.is_some() {
-            self.facts().last = last;
+            self.shared.facts.lock().last = last;
         }
         self.send(WriteJob::Append { entries: encoded, callback })
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        if last_log_id >= self.facts().last {
+        if last_log_id >= self.shared.facts.lock().last {
             return Ok(());
         }
         let from = last_log_id.map_or(0, |id| id.index + 1);
         let until = {
-            let mut facts = self.facts();
+            let mut facts = self.shared.facts.lock();
             let until = facts.last.map_or(0, |id| id.index + 1);
             facts.last = last_log_id.or(facts.purged);
             until
         };
-        self.cache_mut().truncate(from);
+        self.shared.cache.write().truncate(from);
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::Truncate { from, until, done })?;
         waiter.await.map_err(|_| writer::stopped())?
@@ -455,7 +436,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let from = {
-            let mut facts = self.facts();
+            let mut facts = self.shared.facts.lock();
             let from = facts.purged.map_or(0, |id| id.index + 1);
             facts.purged = Some(log_id);
             if facts.last < Some(log_id) {
@@ -463,7 +444,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             from
         };
-        self.cache_mut().purge(log_id.index);
+        self.shared.cache.write().purge(log_id.index);
         self.send(WriteJob::Purge { from, upto: log_id })
     }
 }

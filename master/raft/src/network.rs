@@ -9,14 +9,7 @@ pub(crate) mod client;
 pub(crate) mod gate;
 pub(crate) mod server;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::atomic::{AtomicU64, Ordering}, time::{Duration, Instant}};
 
 use dm_proto::{raft as pb, raft::raft_peer_client::RaftPeerClient};
 use dm_runtime::{
@@ -24,6 +17,7 @@ use dm_runtime::{
     tls::Tls,
     token::{Bearer, TokenChannel},
 };
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tonic::{
     Status,
@@ -109,7 +103,7 @@ impl Peers {
 
     /// What a peer has last reported about itself.
     pub(crate) fn known(&self, node: u64) -> Option<MasterNode> {
-        self.directory.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.directory.lock().get(&node).cloned()
     }
 
     pub(crate) fn tls(&self) -> Option<&Tls> {
@@ -119,12 +113,12 @@ impl Peers {
     /// Takes the addresses that have sent messages since the last call. A master without other members asks them
     /// whether they know it with another store.
     pub(crate) fn take_callers(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *self.callers.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.callers.lock())
     }
 
     fn remember_caller(&self, header: &pb::Header) {
         let Some(sender) = header.sender.as_ref().filter(|_| header.to == self.identity.node_id) else { return };
-        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut callers = self.callers.lock();
         if callers.len() < MAX_CALLERS && !callers.contains(&sender.raft_addr) {
             callers.insert(sender.raft_addr.clone());
         }
@@ -143,7 +137,7 @@ impl Peers {
 
     /// A connection. It is opened when it is first used, and shared by everybody with the same purpose and address.
     pub(crate) fn client(&self, addr: &str, traffic: Traffic) -> Result<PeerClient, Error> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let channel = match channels.get(&(addr.to_owned(), traffic)) {
             Some(channel) => channel.clone(),
             None => {
@@ -188,7 +182,7 @@ impl Peers {
         let sender = header.sender.as_ref().ok_or_else(|| Status::invalid_argument("message without sender"))?;
         self.check_store(header.from, &sender.store_uuid).await.map_err(refuse)?;
         let sender = wire::node_of(sender);
-        let mut directory = self.directory.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut directory = self.directory.lock();
         if directory.get(&header.from) != Some(&sender) {
             directory.insert(header.from, sender);
         }

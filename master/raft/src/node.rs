@@ -22,14 +22,12 @@ mod tests;
 mod transfer;
 mod voters;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dm_model::Revision;
 use dm_state::State;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::{
     sync::{broadcast, watch},
     task::JoinHandle,
@@ -160,7 +158,7 @@ impl Node {
     pub async fn shutdown(&self) {
         self.shared.stop.cancel();
         stop_raft(&self.shared.raft).await;
-        let tasks = std::mem::take(&mut *self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.shared.tasks.lock());
         for mut task in tasks {
             // Connections end when the peers close them. Nobody waits for that.
             if tokio::time::timeout(SHUTDOWN, &mut task).await.is_err() {

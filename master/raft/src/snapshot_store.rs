@@ -8,16 +8,12 @@
 //!
 //! I/O errors and damaged files stop the node.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
-};
+use std::{fs::{self, File}, io::{self, Write}, path::{Path, PathBuf}};
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
 use dm_state::State;
+use parking_lot::Mutex;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -69,7 +65,7 @@ impl SnapshotStore {
 
     /// Refuses a store whose log begins after the end of the newest snapshot: entries between are missing.
     pub(crate) fn check_covers(&self, purged: Option<LogId>) -> Result<(), Error> {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.newest.lock();
         let snapshot = newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
         match purged {
             Some(purged) if snapshot < Some(purged) => {
@@ -81,7 +77,7 @@ impl SnapshotStore {
 
     /// The newest snapshot as its file's bytes, checked.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.newest.lock();
         let Some((_, path)) = newest.as_ref() else { return Ok(None) };
         let bytes = fs::read(path)?;
         drop(newest);
@@ -91,7 +87,7 @@ impl SnapshotStore {
 
     /// Makes these bytes the newest snapshot, unless there is one that is as new. They are on disk on return.
     pub(crate) fn publish(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         if newest.as_ref().is_some_and(|(present, _)| present.last_log_id >= meta.last_log_id) {
             return Ok(());
         }

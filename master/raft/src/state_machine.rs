@@ -8,10 +8,7 @@
 
 pub(crate) mod hashes;
 
-use std::{
-    io,
-    sync::{Arc, OnceLock, PoisonError, RwLock},
-};
+use std::{io, sync::{Arc, OnceLock}};
 
 use bytes::Bytes;
 use dm_model::Revision;
@@ -21,6 +18,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
+use parking_lot::RwLock;
 use tokio::sync::{broadcast, watch};
 
 use self::hashes::Hashes;
@@ -87,7 +85,7 @@ impl AppliedState {
 
     /// The state as it is applied here. A clone shares its maps, so it is cheap.
     pub fn state(&self) -> State {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner).state.clone()
+        self.inner.read().state.clone()
     }
 
     /// What each entry changes, from now on.
@@ -129,7 +127,7 @@ impl AppliedState {
             // Entries and snapshots come one after the other, so the state does not change meanwhile.
             applied = Some(dm_state::apply(copy.insert(self.state()), slow.metadata(revision), slow.command));
         }
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         if let Some(copy) = &mut copy {
             std::mem::swap(&mut inner.state, copy);
         }
@@ -163,7 +161,7 @@ impl AppliedState {
     /// Replaces the present state by that of a snapshot.
     pub fn replace(&self, meta: &SnapshotMeta, state: State) {
         let revision = state.applied();
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         *inner = Inner { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         drop(inner);
         self.revision.send_replace(revision);
@@ -172,7 +170,7 @@ impl AppliedState {
 
     /// What a snapshot made now would contain.
     pub fn snapshot_source(&self) -> (SnapshotMeta, State) {
-        let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.read();
         let meta = SnapshotMeta { last_log_id: inner.last, last_membership: inner.membership.clone() };
         (meta, inner.state.clone())
     }

@@ -3,14 +3,11 @@
 //! At most one query runs for a key, and it outlives the request that has started it. A page waits for it only briefly,
 //! and otherwise gets the previous answer.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use dm_runtime::{Tasks, clock};
 use dm_web::frame::Fetched;
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -69,16 +66,16 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
 
     /// Drops an answer that a command has made obsolete.
     pub(super) fn forget(&self, key: &str) {
-        self.slots().remove(key);
+        self.slots.lock().remove(key);
     }
 
     /// Drops the answers that no page shows any more.
     pub(super) fn forget_idle(&self) {
-        self.slots().retain(|_, (used, _)| used.elapsed() < IDLE_LIMIT);
+        self.slots.lock().retain(|_, (used, _)| used.elapsed() < IDLE_LIMIT);
     }
 
     fn slot(&self, key: &str) -> watch::Sender<Slot<T>> {
-        let (mut slots, now) = (self.slots(), Instant::now());
+        let (mut slots, now) = (self.slots.lock(), Instant::now());
         let new = || watch::Sender::new(Slot { fetched: Fetched::default(), due: Some(now) });
         let slot = slots.remove(key).map_or_else(new, |(_, slot)| slot);
         if slots.len() >= MAX_KEYS {
@@ -87,10 +84,6 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
         }
         slots.insert(key.to_owned(), (now, slot.clone()));
         slot
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Slots<T>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,10 @@
 //! The unfinished wizards of this master. They contain passwords, so they exist only in memory, only for the caller
 //! who began them, and only for a limited time.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use dm_web::wizard::Wizard;
+use parking_lot::Mutex;
 
 use super::failure::Failure;
 use crate::authorization::Caller;
@@ -28,7 +26,7 @@ struct Entry {
 impl Drafts {
     /// Returns the unguessable ID of a new wizard.
     pub(super) fn create(&self, caller: &Caller) -> String {
-        let (id, mut entries) = (format!("{:032x}", rand::random::<u128>()), self.lock());
+        let (id, mut entries) = (format!("{:032x}", rand::random::<u128>()), self.0.lock());
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.used));
         entries.truncate(MAX_DRAFTS - 1);
         entries.push(Entry {
@@ -40,7 +38,7 @@ impl Drafts {
     }
 
     pub(super) fn with<T>(&self, id: &str, caller: &Caller, act: impl FnOnce(&mut Wizard) -> T) -> Result<T, Failure> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = entries.iter_mut().find(|it| it.wizard.id == id && it.owner.as_deref() == caller.name());
         let entry = entry.ok_or_else(Failure::unknown_draft)?;
         entry.used = Instant::now();
@@ -48,10 +46,6 @@ impl Drafts {
     }
 
     pub(super) fn forget_idle(&self) {
-        self.lock().retain(|entry| entry.used.elapsed() < MAX_IDLE);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|entry| entry.used.elapsed() < MAX_IDLE);
     }
 }

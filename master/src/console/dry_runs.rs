@@ -3,14 +3,12 @@
 //! A dry run queries all servers and is audited, so no page repeats it by itself. A cutover never relies on one: it
 //! evaluates the checklist again.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use dm_proto::pb;
 use dm_runtime::clock;
 use dm_web::{action::Action, page::task::cutover::DryRun};
+use parking_lot::Mutex;
 
 /// The scripts of one can have megabytes.
 const MAX_TASKS: usize = 16;
@@ -22,7 +20,7 @@ pub(super) struct DryRuns(Mutex<HashMap<String, Arc<DryRun>>>);
 impl DryRuns {
     /// A failed dry run removes the earlier one, whose verdict is in doubt.
     pub(super) fn record(&self, action: &Action, response: pb::CheckCutoverResponse) {
-        let (task, mut runs) = (action.get("task"), self.runs());
+        let (task, mut runs) = (action.get("task"), self.0.lock());
         runs.remove(task);
         if !response.result {
             return;
@@ -35,14 +33,10 @@ impl DryRuns {
     }
 
     pub(super) fn get(&self, task: &str) -> Option<Arc<DryRun>> {
-        self.runs().get(task).cloned()
+        self.0.lock().get(task).cloned()
     }
 
     pub(super) fn forget_old(&self) {
-        self.runs().retain(|_, it| clock::wall().0 - it.time_ms < MAX_AGE_MS);
-    }
-
-    fn runs(&self) -> MutexGuard<'_, HashMap<String, Arc<DryRun>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|_, it| clock::wall().0 - it.time_ms < MAX_AGE_MS);
     }
 }

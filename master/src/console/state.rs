@@ -1,16 +1,11 @@
 //! What the console of one master keeps in memory. Only the drafts depend on the caller.
 
-use std::{
-    sync::{
-        Arc, Mutex, PoisonError, Weak,
-        atomic::{AtomicI64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::{Arc, Weak, atomic::{AtomicI64, Ordering}}, time::Duration};
 
 use dm_proto::pb::{self, master_server::Master};
 use dm_runtime::clock;
 use dm_web::{page::task::Servers, status::LastKnown};
+use parking_lot::Mutex;
 
 use super::{cache::Cache, drafts::Drafts, dry_runs::DryRuns, failure::Failure, servers};
 use crate::{authorization::Caller, context::Context, grpc::ApiService};
@@ -59,7 +54,7 @@ impl Console {
             status = self.api.query_status(caller.request(request)).await?.into_inner();
         }
         let (mut last_known, now_ms) =
-            (self.last_known.lock().unwrap_or_else(PoisonError::into_inner), clock::wall().0);
+            (self.last_known.lock(), clock::wall().0);
         if task.is_empty() && status.result && status.msg.is_empty() {
             last_known.record(status.clone(), now_ms);
             self.confirmed_ms.store(now_ms, Ordering::Relaxed);

@@ -1,13 +1,11 @@
 //! The access settings of this process, and its audit records that are not replicated yet.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 use dm_access::{Digest, Policy, audit::Record};
 use dm_runtime::{tls::Tls, token};
 use dm_state::State;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 /// Further records are only in the log file.
@@ -67,6 +65,6 @@ impl Access {
     }
 
     pub(crate) fn backlog(&self) -> MutexGuard<'_, VecDeque<Record>> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 }

@@ -1,12 +1,9 @@
 //! What this process knows of cutovers besides the replicated state. It matters only while the process leads.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, time::{Duration, Instant}};
 
 use dm_model::{Revision, TaskName};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// An attending client asks at least once a second.
@@ -45,7 +42,7 @@ impl Cutovers {
     /// Returns where a new dry run of `task` says what it waits for.
     pub(crate) fn begin_dry_run(&self, task: &str) -> watch::Sender<String> {
         let (progress, shown) = watch::channel(String::new());
-        let mut dry_runs = self.dry_runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dry_runs = self.dry_runs.lock();
         dry_runs.retain(|_, earlier| earlier.has_changed().is_ok());
         dry_runs.insert(task.to_owned(), shown);
         progress
@@ -53,7 +50,7 @@ impl Cutovers {
 
     /// Empty unless the latest dry run of `task` is still running.
     pub(crate) fn dry_run_waiting_for(&self, task: &str) -> String {
-        let dry_runs = self.dry_runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let dry_runs = self.dry_runs.lock();
         let running = dry_runs.get(task).filter(|shown| shown.has_changed().is_ok());
         running.map(|shown| shown.borrow().clone()).unwrap_or_default()
     }
@@ -92,7 +89,7 @@ impl Cutovers {
             attended_at: Instant::now(),
             is_target_unreachable: false,
         };
-        let mut all = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.live.lock();
         let live = all.entry(task.clone()).or_insert_with(new);
         if live.id < id {
             *live = new();

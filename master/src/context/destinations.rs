@@ -4,15 +4,13 @@
 //! An entry is valid for the revisions of the task file and the source file from which it was compiled. Nothing has to
 //! invalidate it, and it outlives a leadership.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 
 use dm_config::SubtaskConfig;
 use dm_model::{Revision, SubtaskId, TableName, TaskName};
 use dm_rules::{block_allow::BlockAllowList, reachability::Reachability, route::Router};
 use dm_state::State;
+use parking_lot::Mutex;
 
 use crate::error::Error;
 
@@ -51,7 +49,7 @@ impl Destinations {
         own: &TaskName,
         config_of: impl Fn(&SubtaskId) -> Result<SubtaskConfig, Error>,
     ) -> Vec<Arc<Destination>> {
-        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut compiled = self.compiled.lock();
         compiled.retain(|id, _| state.subtask(id).is_some());
         let mut destinations = Vec::new();
         for subtask in state.subtasks().filter(|subtask| subtask.id.task != *own) {
@@ -178,7 +176,7 @@ mod tests {
 
         run(&mut state, Command::DeleteSubtasks(DeleteSubtasks { task: task(3), sources: Vec::new() }));
         assert_eq!(writers(&destinations, &state), (vec![task(5)], 0));
-        assert_eq!(destinations.compiled.lock().unwrap().len(), 4);
+        assert_eq!(destinations.compiled.lock().len(), 4);
     }
 
     #[test]

@@ -3,12 +3,10 @@
 //! These locks are in the leader's memory. A new leader starts without them. If an operation of the former leader still
 //! runs, the state refuses what does not fit.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::TaskName;
+use parking_lot::Mutex;
 
 use crate::error::Error;
 
@@ -27,7 +25,7 @@ pub struct Latch {
 impl Latches {
     /// Fails with 46024 while another operation has the lock.
     pub fn take(&self, task: &TaskName) -> Result<Latch, Error> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         if !held.insert(task.clone()) {
             return Err(Error::Busy { task: task.clone() });
         }
@@ -37,7 +35,7 @@ impl Latches {
 
 impl Drop for Latch {
     fn drop(&mut self) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.task);
+        self.held.lock().remove(&self.task);
     }
 }
 

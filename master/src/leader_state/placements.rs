@@ -4,10 +4,7 @@
 //! rolling restart does not move sources around. A new leader begins with the wait. The moves of one *round* of balancing
 //! do not wait for each other, as long as all sources that the round has moved replicate again.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{SessionId, SourceId, Stage, UnitKind};
 use dm_state::{
@@ -15,6 +12,7 @@ use dm_state::{
     record::{DesiredStage, Subtask},
     scheduler::{Balance, Millis, Move, PlacementPlan, PlacementStep, Reason},
 };
+use parking_lot::Mutex;
 
 use super::{report::ObservedSubtask, statuses::Statuses};
 
@@ -133,7 +131,7 @@ impl Placements {
 
     /// Whether loads may be balanced now; `on` is the operators' switch.
     pub fn balance(&self, state: &State, statuses: &Statuses, on: bool, at: Millis) -> Balance {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let sessions: BTreeSet<SessionId> = state.sessions().map(|session| session.id).collect();
         if sessions != inner.sessions {
             inner.sessions = sessions;
@@ -151,12 +149,12 @@ impl Placements {
 
     /// Balance now, without the wait, and also if it is switched off.
     pub fn balance_now(&self) {
-        self.lock().now = true;
+        self.inner.lock().now = true;
     }
 
     /// A plan was made with this balance.
     pub fn planned(&self, plan: &PlacementPlan, balance: Balance, is_moving: bool, at: Millis) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !plan.is_empty() {
             inner.busy_at = at;
         } else if balance != Balance::Never && !is_moving {
@@ -178,24 +176,20 @@ impl Placements {
         let is_starting = |source: &SourceId| {
             state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun))
         };
-        self.lock().arrivals.starting(at, is_starting, |source| state.worker_of(source).map(|worker| &worker.name))
+        self.inner.lock().arrivals.starting(at, is_starting, |source| state.worker_of(source).map(|worker| &worker.name))
     }
 
     /// Why a source is where it is, and how long ago it was placed, if this leader has placed it.
     pub fn reason(&self, source: &SourceId, at: Millis) -> Option<(Millis, String)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let (since, reason) = inner.reasons.get(source)?;
         Some((Millis(at.0.saturating_sub(since.0)), reason.clone()))
     }
 
     /// How long the wait still takes.
     pub fn quiet_in(&self, at: Millis) -> Millis {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         Millis((inner.busy_at.0 + QUIET.0).saturating_sub(at.0))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,11 +4,7 @@
 //! The command goes to the Raft log. It is only a copy: the progress from which a subtask resumes is in the target
 //! database.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{SubtaskId, error::Chain};
 use dm_raft::ProposeError;
@@ -17,6 +13,7 @@ use dm_state::{
     command::{ProgressReport, ReportProgress},
     record::Subtask,
 };
+use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
@@ -42,7 +39,7 @@ struct Waiting {
 impl ProgressQueue {
     /// Takes a report. Only the newest one of a subtask counts.
     pub fn put(&self, report: ProgressReport) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         let sent = waiting.sent.get(&report.subtask);
         if sent == Some(&report) {
             waiting.reports.remove(&report.subtask);
@@ -63,11 +60,11 @@ impl ProgressQueue {
         for subtask in state.subtasks() {
             sent.extend(written(subtask).map(|report| (subtask.id.clone(), report)));
         }
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).sent = sent;
+        self.waiting.lock().sent = sent;
     }
 
     pub(crate) fn drain(&self) -> Vec<ProgressReport> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         let reports = std::mem::take(&mut waiting.reports);
         waiting.sent.extend(reports.clone());
         reports.into_values().collect()
@@ -75,7 +72,7 @@ impl ProgressQueue {
 
     /// The proposal has failed. What is not newer by now has to be written again.
     fn put_back(&self, reports: Vec<ProgressReport>) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         for report in reports {
             waiting.sent.remove(&report.subtask);
             waiting.reports.entry(report.subtask.clone()).or_insert(report);

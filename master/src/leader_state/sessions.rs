@@ -8,10 +8,7 @@
 //! process is dead.
 //! `Heard::NotSince` means no heartbeat since the timers were started.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 
 use dm_model::{SessionId, SourceId};
 use dm_state::{
@@ -22,6 +19,7 @@ use dm_state::{
         view::{Health, SessionFacts},
     },
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Debug)]
@@ -116,7 +114,7 @@ impl Sessions {
 
     /// A new stream of a session. The session counts as heard.
     pub fn attach(&self, session: SessionId, now: Millis) -> SessionStream {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let number = inner.next_stream;
         inner.next_stream += 1;
         let wake = Arc::new(Notify::new());
@@ -135,24 +133,24 @@ impl Sessions {
     }
 
     pub fn note_lacking_key(&self, session: SessionId) {
-        if let Some(live) = self.lock().live.get_mut(&session) {
+        if let Some(live) = self.inner.lock().live.get_mut(&session) {
             live.lacks_key = true;
         }
     }
 
     /// False also for a session that this leader has not heard yet.
     pub fn lacks_key(&self, session: SessionId) -> bool {
-        self.lock().live.get(&session).is_some_and(|live| live.lacks_key)
+        self.inner.lock().live.get(&session).is_some_and(|live| live.lacks_key)
     }
 
     /// Whether this is still the newest stream of its session.
     pub fn is_current(&self, stream: &SessionStream) -> bool {
-        self.lock().live.get(&stream.session).is_some_and(|live| live.stream == stream.number)
+        self.inner.lock().live.get(&stream.session).is_some_and(|live| live.stream == stream.number)
     }
 
     /// A heartbeat has arrived. `leaving`: the worker is about to end and begins nothing any more.
     pub fn heard(&self, stream: &SessionStream, now: Millis, leaving: bool) {
-        if let Some(live) = self.lock().live.get_mut(&stream.session) {
+        if let Some(live) = self.inner.lock().live.get_mut(&stream.session) {
             live.heard = Heard::At(now);
             live.silence = Silence::Quiet;
             if leaving {
@@ -163,20 +161,20 @@ impl Sessions {
 
     /// The worker wants its sources to be moved away before it shuts down.
     pub(crate) fn note_handing_over(&self, session: SessionId) {
-        if let Some(live) = self.lock().live.get_mut(&session) {
+        if let Some(live) = self.inner.lock().live.get_mut(&session) {
             live.departure = live.departure.max(Departure::HandingOver);
         }
     }
 
     /// Whether the worker has begun to shut down.
     pub fn is_leaving(&self, session: SessionId) -> bool {
-        self.lock().live.get(&session).is_some_and(|live| live.departure != Departure::Staying)
+        self.inner.lock().live.get(&session).is_some_and(|live| live.departure != Departure::Staying)
     }
 
     /// Whether the process of a session is alive: it has a stream and was heard within `limit`. If it has not reached
     /// this leader yet, that is unknown for a while, unless its address refuses connections.
     pub fn liveness(&self, session: SessionId, now: Millis, limit: Millis) -> Liveness {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let within = |since: Millis, limit: Millis| now.0.saturating_sub(since.0) <= limit.0;
         match inner.live.get(&session).map(|live| (live.silence, live.heard)) {
             Some((Silence::Quiet, Heard::At(at))) if within(at, limit) => Liveness::Alive,
@@ -192,7 +190,7 @@ impl Sessions {
 
     /// A stream has ended without a goodbye. False when a newer one has replaced it.
     pub fn broken(&self, stream: &SessionStream, now: Millis) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         match inner.live.get_mut(&stream.session).filter(|live| live.stream == stream.number) {
             Some(live) => {
                 live.silence = Silence::Broken { at: now, redial: Redial::Pending };
@@ -204,7 +202,7 @@ impl Sessions {
 
     /// The result of connecting to the worker after its stream has ended.
     pub fn redialled(&self, stream: &SessionStream, result: Redial) {
-        if let Some(live) = self.lock().live.get_mut(&stream.session).filter(|live| live.stream == stream.number)
+        if let Some(live) = self.inner.lock().live.get_mut(&stream.session).filter(|live| live.stream == stream.number)
             && let Silence::Broken { redial, .. } = &mut live.silence
         {
             *redial = result;
@@ -213,7 +211,7 @@ impl Sessions {
 
     /// Sessions whose stream has not reached this leader and that are not known to be dead, with their addresses.
     pub fn unheard(&self, state: &State) -> Vec<(SessionId, String)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let is_dead = |id: &SessionId| {
             let silence = inner.unheard.get(id).map(|unheard| unheard.silence);
             matches!(silence, Some(Silence::Broken { redial: Redial::Refused, .. }))
@@ -227,7 +225,7 @@ impl Sessions {
 
     /// The result of connecting to the worker of such a session.
     pub fn dialled(&self, session: SessionId, result: Redial, now: Millis) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !inner.live.contains_key(&session) {
             let silence = Silence::Broken { at: now, redial: result };
             inner.unheard.entry(session).or_insert(Unheard { since: now, silence }).silence = silence;
@@ -235,21 +233,21 @@ impl Sessions {
     }
 
     pub fn wake(&self, sessions: &BTreeSet<SessionId>) {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         for live in sessions.iter().filter_map(|session| inner.live.get(session)) {
             live.wake.notify_one();
         }
     }
 
     pub fn wake_all(&self) {
-        for live in self.lock().live.values() {
+        for live in self.inner.lock().live.values() {
             live.wake.notify_one();
         }
     }
 
     /// This process stood still for so long that it may have missed heartbeats.
     pub fn restart_timers(&self, now: Millis) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.timers_since = now;
         for live in inner.live.values_mut() {
             live.heard = Heard::NotSince(now);
@@ -259,7 +257,7 @@ impl Sessions {
     /// The health of every session in the state, and the sessions to end. Forgets sessions that have ended. `silent` is
     /// the cluster's `keepalive-ttl`, for workers that have not asked for a time of their own.
     pub fn facts(&self, state: &State, now: Millis, silent: Millis) -> (LeaderFacts, Vec<LostSession>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         // the state may be older than a session that has its stream already
         let lives = |session: &SessionId| state.session(*session).is_some() || session.0 > state.applied().0;
         inner.live.retain(|session, live| {
@@ -313,7 +311,7 @@ impl Sessions {
     /// Assignments of `revision` were made for a session. Notes which sources that are being moved away are missing in
     /// them.
     pub fn mark_notified(&self, state: &State, session: SessionId, revision: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.asked_to_drain.retain(|source, _| state.source(source).is_some_and(|source| source.moving_to.is_some()));
         for source in state.sources_on(session).filter(|source| source.moving_to.is_some()) {
             inner.asked_to_drain.entry(source.id.clone()).or_insert(revision);
@@ -321,17 +319,13 @@ impl Sessions {
     }
 
     pub fn asked_to_drain(&self) -> BTreeMap<SourceId, u64> {
-        self.lock().asked_to_drain.clone()
+        self.inner.lock().asked_to_drain.clone()
     }
 
     /// Whether it makes sense to ask the worker: its stream has not ended. A new leader assumes that workers it has not
     /// heard yet are alive.
     pub fn may_answer(&self, session: SessionId) -> bool {
-        self.lock().live.get(&session).is_none_or(|live| matches!(live.silence, Silence::Quiet))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().live.get(&session).is_none_or(|live| matches!(live.silence, Silence::Quiet))
     }
 }
 

@@ -1,13 +1,11 @@
 //! The newest report of every subtask, as heartbeats bring them. `query-status` reads it and never asks a worker.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use dm_model::{SessionId, SourceId, SubtaskId};
 use dm_proto::{PassedOn, session::SourceReport};
 use dm_state::State;
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::report::{Heartbeat, ObservedSubtask};
@@ -43,7 +41,7 @@ impl Reported {
 impl Statuses {
     /// Takes a heartbeat in. Only what owners report is kept: other reports hide nothing and fill no memory.
     pub fn take(&self, state: &State, session: SessionId, heartbeat: &Heartbeat) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.sources.insert(session, heartbeat.sources.clone());
         for report in &heartbeat.subtasks {
             if state.subtask_owned_by(&report.subtask, session, report.epoch).is_none() {
@@ -61,25 +59,25 @@ impl Statuses {
     }
 
     pub fn forget_session(&self, session: SessionId) {
-        self.lock().sources.remove(&session);
+        self.inner.lock().sources.remove(&session);
         self.version.send_modify(|version| *version += 1);
     }
 
     /// Forgets subtasks that do not exist any more.
     pub fn forget(&self, ids: &[SubtaskId]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for id in ids {
             inner.reports.remove(id);
         }
     }
 
     pub fn latest(&self, id: &SubtaskId) -> Option<Reported> {
-        self.lock().reports.get(id).cloned()
+        self.inner.lock().reports.get(id).cloned()
     }
 
     /// Reads from the latest report without copying it. `read` runs under the lock of all reports.
     pub(crate) fn inspect<T>(&self, id: &SubtaskId, read: impl FnOnce(&Reported) -> T) -> Option<T> {
-        self.lock().reports.get(id).map(read)
+        self.inner.lock().reports.get(id).map(read)
     }
 
     /// The last reported status of replication, which begins after the first round of the full copy.
@@ -90,15 +88,11 @@ impl Statuses {
     /// What the source's worker reports about the source as a whole.
     pub fn of_source(&self, state: &State, source: &SourceId) -> Option<SourceReport> {
         let session = state.source(source)?.placement.as_ref()?.session;
-        Some(self.lock().sources.get(&session)?.get(source)?.clone().into_message())
+        Some(self.inner.lock().sources.get(&session)?.get(source)?.clone().into_message())
     }
 
     /// Changes with every heartbeat.
     pub fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

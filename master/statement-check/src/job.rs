@@ -1,11 +1,6 @@
 //! A check that runs in the background, so that no request has to last as long as it does.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    io::{BufReader, Read},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    time::Duration,
-};
+use std::{collections::{BTreeMap, HashMap}, io::{BufReader, Read}, sync::{Arc, OnceLock}, time::Duration};
 
 use dm_config::task::throttle::Throttle;
 use dm_cutover::{Address, Inventory, Migration, proof::TaskStatus};
@@ -13,6 +8,7 @@ use dm_model::{SourceId, TaskName, UnixMillis};
 use dm_statement::verdict::Report;
 use dm_workload::{Recorded, Workload};
 use flate2::read::GzDecoder;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -47,22 +43,18 @@ impl<J> Default for Jobs<J> {
 impl<J: AsRef<CancellationToken>> Jobs<J> {
     /// Stops the task's previous job, so that at most one loads its servers.
     pub fn replace(&self, task: TaskName, job: Arc<J>) {
-        if let Some(previous) = self.all().insert(task, job) {
+        if let Some(previous) = self.0.lock().insert(task, job) {
             J::as_ref(&previous).cancel();
         }
     }
 
     pub fn last(&self, task: &TaskName) -> Option<Arc<J>> {
-        self.all().get(task).cloned()
+        self.0.lock().get(task).cloned()
     }
 
     /// Stops the jobs of tasks that no longer exist, and discards their logs and reports.
     pub fn retain(&self, exists: impl Fn(&TaskName) -> bool) {
-        self.all().extract_if(|task, _| !exists(task)).for_each(|(_, job)| J::as_ref(&job).cancel());
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<TaskName, Arc<J>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().extract_if(|task, _| !exists(task)).for_each(|(_, job)| J::as_ref(&job).cancel());
     }
 }
 

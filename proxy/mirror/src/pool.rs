@@ -4,13 +4,10 @@
 //! Logins take turns, and one that has failed is not repeated at once: a server may lock an account or block a host
 //! after a number of failures.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_proxy_sessions::login::{self, Identity};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -120,11 +117,11 @@ impl Pool {
     }
 
     pub(crate) fn give_back(&self, connection: Connection) {
-        self.idle().push(connection);
+        self.idle.lock().push(connection);
     }
 
     pub(crate) async fn close(self) {
-        let idle = self.idle.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let idle = self.idle.into_inner();
         for connection in idle {
             connection.close().await;
         }
@@ -145,17 +142,13 @@ impl Pool {
                 && (need == Need::Answers || connection.n_sets() <= setup.sets.len());
             Some((connection.n_common_sets(&setup.sets).filter(|_| is_usable)?, idx))
         };
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let (_, idx) = idle.iter().enumerate().filter_map(fit).max()?;
         Some(idle.remove(idx))
     }
 
     fn take_surplus(&self) -> Option<Connection> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         (idle.len() >= MAX_IDLE).then(|| idle.remove(0))
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

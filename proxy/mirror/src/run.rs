@@ -4,12 +4,7 @@
 //! It ends at the leader's order, without orders, and as soon as a cutover prepares the sessions. A statement that is
 //! running then is not abandoned, because only its connection's task would kill it.
 
-use std::{
-    convert::Infallible,
-    io,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::Ordering::Relaxed, mpsc},
-    time::Duration,
-};
+use std::{convert::Infallible, io, sync::{Arc, OnceLock, atomic::Ordering::Relaxed, mpsc}, time::Duration};
 
 use dm_proto::proxy::MirrorResult;
 use dm_proxy_gate::Side;
@@ -17,6 +12,7 @@ use dm_proxy_protocol::trial::Table;
 use dm_proxy_sessions::Handle;
 use dm_statement::mirror::{Method, Trial};
 use futures::future::{join, join_all};
+use parking_lot::Mutex;
 use tokio::{
     sync::{
         RwLock,
@@ -115,7 +111,7 @@ impl Run {
 
     /// Extends the lease, and replaces the rules if there are newer ones.
     pub(crate) fn renew(&self, rules: Option<Box<Rules>>) {
-        *lock(&self.shared.renewed_at) = Instant::now();
+        *self.shared.renewed_at.lock() = Instant::now();
         if let Some(rules) = rules {
             let _may_have_ended = self.shared.intake.queue.send(Input::Rules(rules));
         }
@@ -128,7 +124,7 @@ impl Run {
 
     pub(crate) fn result(&self) -> MirrorResult {
         let Shared { intake, tally, stop, interruption, .. } = &*self.shared;
-        let tally = lock(tally);
+        let tally = tally.lock();
         let (ended, unsampled) = (stop.is_cancelled(), intake.n_unsampled.load(Relaxed));
         let n_statements = intake.n_statements.load(Relaxed);
         // What was still queued at the end counts as dropped.
@@ -188,7 +184,7 @@ impl Shared {
             if !self.is_steady() {
                 return Some("a cutover has begun");
             }
-            if lock(&self.renewed_at).elapsed() > LEASE {
+            if self.renewed_at.lock().elapsed() > LEASE {
                 return Some("the leader has stopped asking for its result");
             }
         }
@@ -259,7 +255,7 @@ impl Shared {
     }
 
     fn count(&self, change: impl FnOnce(&mut Tally)) {
-        let mut tally = lock(&self.tally);
+        let mut tally = self.tally.lock();
         if !self.stop.is_cancelled() {
             change(&mut tally);
         }
@@ -268,7 +264,7 @@ impl Shared {
     /// The only use of the source. It has one connection there at a time, because the clients may need their account's others.
     async fn read_plans(&self) {
         let began = Instant::now();
-        let examples = lock(&self.tally).worst(N_PLANS);
+        let examples = self.tally.lock().worst(N_PLANS);
         let source = self.pool(self.side, CancellationToken::new());
         let target = self.pool(self.side.other(), CancellationToken::new());
         for example in &examples {
@@ -276,7 +272,7 @@ impl Shared {
                 break;
             }
             let plans = join(Box::pin(explain(&source, example)), Box::pin(explain(&target, example))).await;
-            lock(&self.tally).add_plans(&example.trial, &plans.0.unwrap_or_default(), &plans.1.unwrap_or_default());
+            self.tally.lock().add_plans(&example.trial, &plans.0.unwrap_or_default(), &plans.1.unwrap_or_default());
         }
     }
 
@@ -291,8 +287,4 @@ async fn explain(pool: &Pool, example: &Example) -> Result<Table, Failure> {
     let plan = connection.explain(&example.trial).await?;
     connection.close().await;
     Ok(plan)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

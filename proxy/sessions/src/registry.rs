@@ -1,17 +1,12 @@
 //! The current order, and how far each session has obeyed it. One lock covers both, so no login can slip past a hold.
 //! Forwarding a command never takes that lock.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}};
 
 use dm_proxy_gate::{Hold, Policy, Side};
 use dm_proxy_protocol::{Pin, Programs};
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, Semaphore},
     time::Instant,
@@ -120,7 +115,7 @@ impl Shared {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Applies `change`, begins a round if the sessions must react to it, and returns the current round.

@@ -2,10 +2,7 @@
 //!
 //! Its `wait_*` methods have no time limit; the caller sets one.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use dm_proto::{
@@ -15,6 +12,7 @@ use dm_proto::{
         leader_message::Body as Down, rejected::Reason, session_client::SessionClient, worker_message::Body as Up,
     },
 };
+use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -60,21 +58,21 @@ impl FakeWorker {
 
     /// The id of its session; 0 until a leader has welcomed it.
     pub fn session(&self) -> u64 {
-        lock(&self.seen).session
+        self.seen.lock().session
     }
 
     /// The subtasks that it has now.
     pub fn assignments(&self) -> Vec<Assignment> {
-        lock(&self.seen).assignments.last().map(|newest| newest.subtasks.clone()).unwrap_or_default()
+        self.seen.lock().assignments.last().map(|newest| newest.subtasks.clone()).unwrap_or_default()
     }
 
     pub fn n_subtasks(&self) -> usize {
-        lock(&self.seen).assignments.last().map_or(0, |newest| newest.subtasks.len())
+        self.seen.lock().assignments.last().map_or(0, |newest| newest.subtasks.len())
     }
 
     async fn wait<T>(&self, look: impl Fn(&Seen) -> Option<T>) -> T {
         loop {
-            if let Some(found) = look(&lock(&self.seen)) {
+            if let Some(found) = look(&self.seen.lock()) {
                 return found;
             }
             sleep(POLL).await;
@@ -108,7 +106,7 @@ impl FakeWorker {
 
     /// Every epoch that it ever got for a subtask, in order.
     pub fn epochs_seen(&self, task: &str, source: &str) -> Vec<u64> {
-        let seen = lock(&self.seen);
+        let seen = self.seen.lock();
         let mut epochs: Vec<u64> = seen
             .assignments
             .iter()
@@ -140,10 +138,6 @@ impl Drop for FakeWorker {
     fn drop(&mut self) {
         self.done.abort();
     }
-}
-
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn run(
@@ -184,12 +178,12 @@ async fn attach(
             message = stream.message() => match message.ok().flatten().and_then(|message| message.body) {
                 Some(Down::Welcome(welcome)) => {
                     hello.session_id = welcome.session_id;
-                    let mut seen = lock(seen);
+                    let mut seen = seen.lock();
                     seen.session = welcome.session_id;
                     seen.leader = welcome.leader_name;
                 }
                 Some(Down::Assignments(assignments)) => {
-                    lock(seen).assignments.push(assignments);
+                    seen.lock().assignments.push(assignments);
                     beat.reset_immediately();
                 }
                 Some(Down::Rejected(rejected)) => {
@@ -197,7 +191,7 @@ async fn attach(
                         hello.session_id = 0;
                     }
                     if !matches!(rejected.reason(), Reason::NotLeader | Reason::NotReady) {
-                        lock(seen).rejected = Some(rejected.message);
+                        seen.lock().rejected = Some(rejected.message);
                     }
                     return false;
                 }
@@ -206,7 +200,7 @@ async fn attach(
             },
             _ = beat.tick() => {
                 seq += 1;
-                let heartbeat = heartbeat(seq, &lock(seen));
+                let heartbeat = heartbeat(seq, &seen.lock());
                 // A full queue means that the leader does not read. The next heartbeat has the same content.
                 let _full = outbox.try_send(up(Up::Heartbeat(heartbeat)));
             }

@@ -3,15 +3,12 @@
 //! MySQL stores the rows and executes everything for which no rule is set. It refuses TiDB's session variables as unknown,
 //! like an old release. For a query with a rule, the proxy sends MySQL a SELECT or SIGNAL that has the recorded answer.
 
-use std::{
-    collections::BTreeMap,
-    net::Ipv4Addr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use anyhow::{Context, Result};
 use dm_mysql::text::{literal, literal_or_null};
 use mysql_async::{Conn, Row, prelude::Queryable};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -121,12 +118,12 @@ impl StandIn {
     pub fn answer(&self, start: &str, answer: &Answer, n_times: usize) {
         // A DDL commits the open transaction first.
         let commit = if start == Self::DDL { "COMMIT;" } else { "" };
-        lock(&self.script).rules.insert(format!(";{start}"), (format!("{commit}{}", answer.sql()), n_times));
+        self.script.lock().rules.insert(format!(";{start}"), (format!("{commit}{}", answer.sql()), n_times));
     }
 
     /// How many statements that begin with `start` the clients have sent.
     pub fn count(&self, start: &str) -> usize {
-        lock(&self.script).received.matches(&format!(";{start}")).count()
+        self.script.lock().received.matches(&format!(";{start}")).count()
     }
 }
 
@@ -134,10 +131,6 @@ impl Drop for StandIn {
     fn drop(&mut self) {
         self.accepting.abort();
     }
-}
-
-fn lock(script: &Mutex<Script>) -> MutexGuard<'_, Script> {
-    script.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn relay(mut client: TcpStream, mysql_port: u16, script: Arc<Mutex<Script>>) -> Result<()> {
@@ -163,7 +156,7 @@ async fn relay(mut client: TcpStream, mysql_port: u16, script: Arc<Mutex<Script>
 fn rewritten(script: &Mutex<Script>, packet: &[u8]) -> Option<Vec<u8>> {
     let [_, _, _, 0, COM_QUERY, sql @ ..] = packet else { return None };
     let sql = format!(";{}", String::from_utf8_lossy(sql));
-    let mut script = lock(script);
+    let mut script = script.lock();
     script.received.push_str(&sql);
     let mut active = script.rules.iter_mut().filter(|(_, (_, n_left))| *n_left > 0);
     let (at, (instead, n_left)) = active.find_map(|(start, rule)| Some((sql.find(start.as_str())?, rule)))?;

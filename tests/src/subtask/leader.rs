@@ -3,11 +3,7 @@
 //! Subtasks with the same task name and target port share one. When the last [`Leader`] is dropped, its state is lost, as
 //! after a restore of the masters.
 
-use std::{
-    collections::BTreeMap,
-    future::ready,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-};
+use std::{collections::BTreeMap, future::ready, sync::{Arc, Weak}};
 
 use dm_config::{TaskConfig, task::ShardMode};
 use dm_model::TaskName;
@@ -16,6 +12,7 @@ use dm_subtask::{
     lock_client,
     lock_client::{LockClient, LockQuestion},
 };
+use parking_lot::Mutex;
 
 type Leaders = BTreeMap<(TaskName, u16), Weak<Mutex<State>>>;
 
@@ -36,7 +33,7 @@ impl Leader {
     pub(super) fn of(task_yaml: &str) -> Self {
         // The unit reports a text that is not valid.
         let Ok((task, _)) = TaskConfig::parse(task_yaml) else { return Self::start() };
-        let mut leaders = LEADERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = LEADERS.lock();
         let known = leaders.entry((task.name.clone(), task.target_database(None).map_or(0, |db| db.port))).or_default();
         let leader = known.upgrade().map_or_else(Self::start, Self);
         *known = Arc::downgrade(&leader.0);
@@ -53,16 +50,16 @@ impl Leader {
 
     /// Reads or changes the locks, as `shard-ddl-lock` does.
     pub fn with<T>(&self, work: impl FnOnce(&mut Locks) -> T) -> T {
-        work(&mut self.state().locks)
+        work(&mut self.0.lock().locks)
     }
 
     /// A leader that cannot be reached takes no report and gives no answer.
     pub fn set_reachable(&self, is_reachable: bool) {
-        self.state().is_reachable = is_reachable;
+        self.0.lock().is_reachable = is_reachable;
     }
 
     pub(super) fn client(&self) -> LockClient {
-        self.state().client.clone()
+        self.0.lock().client.clone()
     }
 
     fn start() -> Self {
@@ -75,7 +72,7 @@ impl Leader {
     }
 
     fn answer(&self, LockQuestion { id, epoch, version, report }: LockQuestion) -> Option<LockAnswer> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if !state.is_reachable || state.locks.has_report(&id.source, epoch, version + 1) {
             return None;
         }
@@ -83,9 +80,5 @@ impl Leader {
             state.locks.on_report(&id.source, epoch, ShardReport { version, ..Arc::unwrap_or_clone(report) });
         }
         Some(state.locks.answer(&id.source))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,12 +20,7 @@ mod shared_scan;
 mod small_chunks;
 mod write_limit;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::{BTreeMap, BTreeSet}, pin::pin, sync::Arc, time::Duration};
 
 use dm_copy_plan::{
     copy::{Copy, Verb},
@@ -49,6 +44,7 @@ use dm_subtask::{
     },
 };
 use mysql_async::{Conn, prelude::Queryable};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -197,11 +193,6 @@ enum WriteEnd {
     Left(EarlyEnd),
 }
 
-/// A lock that is held only for short copies.
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Copies chunks until there is none left, or until something ends it.
 pub(super) async fn pair(
     round: Arc<CopyRound>,
@@ -309,7 +300,7 @@ async fn transfer(
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
         (_, Some(ReadEnd::Changed)) => {
             info!(table = %name, "the table was altered after the view was opened; it needs the next one");
-            locked(&round.changed).insert(name.clone());
+            round.changed.lock().insert(name.clone());
             None
         }
         (WriteEnd::Complete | WriteEnd::Cut, Some(ReadEnd::Complete | ReadEnd::NotDesired) | None) => None,
@@ -590,7 +581,7 @@ async fn write_chunk(
         turn.committed(batch.n_rows);
         dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint-done" } else { "chunk-done" });
         {
-            let mut ledger = locked(&round.ledger);
+            let mut ledger = round.ledger.lock();
             job.split_from.take().into_iter().for_each(|split| ledger.put(split));
             ledger.put(row.clone());
         }

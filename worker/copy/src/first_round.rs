@@ -24,9 +24,7 @@ use futures::future::BoxFuture;
 use mysql_async::Conn;
 use tracing::{info, warn};
 
-use crate::{
-    Copier, MAX_FAILED_ROUNDS, Round, RoundKind, copy::locked, error::Error, load, round::RoundEnd, show_duplicates,
-};
+use crate::{Copier, MAX_FAILED_ROUNDS, Round, RoundKind, error::Error, load, round::RoundEnd, show_duplicates};
 
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
@@ -95,7 +93,7 @@ impl Round<'_> {
                 self.estimate(&tables, &start);
             }
         }
-        locked(&self.copier.estimated).view = start;
+        self.copier.estimated.lock().view = start;
         self.ignore_start_time().await?;
         if resume.location.is_empty() && config.mode.reads_dump() {
             Box::pin(load::plan::ensure(self)).await?;
@@ -110,7 +108,7 @@ impl Round<'_> {
             Box::pin(self.note_other_writers()).await?;
         }
         let is_running = !(has_all_rows && self.wait_for_indexes().await?);
-        let position = locked(&self.copier.estimated).view.clone();
+        let position = self.copier.estimated.lock().view.clone();
         if resume.location.is_empty() {
             self.store_start(position.clone()).await?;
         }

@@ -6,11 +6,7 @@
 
 mod pending;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_copy_plan::ledger::Ledger;
 use dm_fence::{ReadPoint, StreamId};
@@ -20,18 +16,12 @@ use dm_store::fence::stream;
 use dm_subtask::{end::EarlyEnd, target::writer::Writer};
 use futures::future::join_all;
 use mysql_async::Conn;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 pub use self::pending::PendingIndexes;
-use crate::{
-    N_WRITERS, Round, RoundKind,
-    copy::locked,
-    error::Error,
-    options,
-    planned_table::{PlannedTable, RoutedTable},
-    target,
-};
+use crate::{N_WRITERS, Round, RoundKind, error::Error, options, planned_table::{PlannedTable, RoutedTable}, target};
 
 /// How often an idle builder looks for a completed table.
 const POLL: Duration = Duration::from_millis(200);
@@ -89,7 +79,7 @@ impl Round<'_> {
         let n_writers = self.options.n_readers.min(new.len()).min(self.rows.len());
         let mut writers = (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
         let (queue, indexes) = (Mutex::new(new), &self.copier.indexes);
-        let next = || locked(&queue).pop();
+        let next = || queue.lock().pop();
         let all = join_all(writers.iter_mut().map(|writer| async move {
             while let Some((table, shards)) = next() {
                 indexes.defer(&table, shards, writer).await?;
@@ -107,7 +97,7 @@ impl Round<'_> {
     /// Starts the builders, unless they are running or not needed.
     pub(super) async fn start_builders(&mut self) -> Result<(), EarlyEnd> {
         let (copier, target) = (self.copier, &self.ownership.target);
-        if copier.indexes.tables().is_empty() || !locked(&copier.builders).is_empty() {
+        if copier.indexes.tables().is_empty() || !copier.builders.lock().is_empty() {
             return Ok(());
         }
         let slicing = self.ownership.takeover.taken.resume.slicing;
@@ -117,7 +107,7 @@ impl Round<'_> {
         self.write(&[]).await?;
         for row in rows.into_iter().take(self.options.n_readers) {
             let builder = build(Arc::clone(&copier.indexes), Arc::clone(&copier.ledger), self.ownership.writer(row));
-            locked(&copier.builders).spawn(builder.in_current_span());
+            copier.builders.lock().spawn(builder.in_current_span());
         }
         Ok(())
     }
@@ -141,7 +131,7 @@ impl crate::Copier {
     /// Whether replication has to wait for a build. It would scan a table without a key for each changed row, or
     /// overflow the log of the online ALTER again.
     pub fn blocks_replication(&self) -> bool {
-        self.indexes.has_exclusive(|table| locked(&self.ledger).is_done(table))
+        self.indexes.has_exclusive(|table| self.ledger.lock().is_done(table))
     }
 }
 
@@ -156,7 +146,7 @@ async fn build(indexes: Arc<PendingIndexes>, ledger: Arc<Mutex<Ledger>>, mut wri
     let is_first = writer.row().applier == 0;
     loop {
         let has_all_rows = indexes.all_rows.is_cancelled();
-        match indexes.take(is_first || has_all_rows, |shard| has_all_rows || locked(&ledger).is_done(shard)) {
+        match indexes.take(is_first || has_all_rows, |shard| has_all_rows || ledger.lock().is_done(shard)) {
             Some(table) => {
                 if let Err(end) = Box::pin(indexes.build(&table, &mut writer)).await {
                     return indexes.fail(end);

@@ -30,11 +30,7 @@ mod source;
 mod target;
 mod view;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, atomic::AtomicU32},
-    time::{Duration, Instant},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::AtomicU32}, time::{Duration, Instant}};
 
 use dm_config::task::TaskMode;
 use dm_copy_plan::{ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
@@ -57,15 +53,10 @@ use dm_subtask::{
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 
-use self::{
-    copy::{WriteLimit, locked},
-    error::Error,
-    options::CopyOptions,
-    planned_table::PlannedTable,
-    progress::CopyMeter,
-};
+use self::{copy::WriteLimit, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter};
 pub use self::{indexes::PendingIndexes, view::View};
 
 /// How many rounds in a row may fail before the subtask pauses.
@@ -166,33 +157,33 @@ impl Copier {
 
     /// Whether the table was finished as of the last round. A new copy of it may have been prepared since.
     pub fn was_finished(&self, table: &TableName) -> bool {
-        locked(&self.ledger).is_done(table)
+        self.ledger.lock().is_done(table)
     }
 
     /// The copied rows of a table as of the last round, and the source's estimate of all its rows.
     pub fn rows_of(&self, table: &TableName) -> (u64, u64) {
-        let n_copied = locked(&self.ledger).n_written(table);
-        (n_copied, locked(&self.estimated).tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied))
+        let n_copied = self.ledger.lock().n_written(table);
+        (n_copied, self.estimated.lock().tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied))
     }
 
     /// Stops reporting the progress of the full copy, and publishes its final counts.
     pub async fn end_reports(&self) {
-        let mut reporter = std::mem::take(&mut *locked(&self.reporter));
+        let mut reporter = std::mem::take(&mut *self.reporter.lock());
         reporter.shutdown().await;
-        let location = locked(&self.estimated).view.location.clone();
-        let load = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location);
+        let location = self.estimated.lock().view.location.clone();
+        let load = CopyMeter::default().view(0, &self.ledger.lock().counts(), &BTreeMap::new(), location);
         show(&self.cell, load);
     }
 
     fn begin_reports(&self) {
         let (ledger, estimated, cell) = (Arc::clone(&self.ledger), Arc::clone(&self.estimated), self.cell.clone());
-        locked(&self.reporter).spawn(async move {
+        self.reporter.lock().spawn(async move {
             let (begin, mut meter) = (Instant::now(), CopyMeter::default());
             loop {
                 let now_ms = dm_subtask::log_field::millis(begin.elapsed());
-                let counts = locked(&ledger).counts();
+                let counts = ledger.lock().counts();
                 show_duplicates(&cell, &ledger);
-                let known = locked(&estimated).clone();
+                let known = estimated.lock().clone();
                 show(&cell, meter.view(now_ms, &counts, &known.tables, known.view.location));
                 tokio::time::sleep(REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64))).await;
             }
@@ -258,8 +249,8 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    fn ledger(&self) -> std::sync::MutexGuard<'a, Ledger> {
-        locked(&self.copier.ledger)
+    fn ledger(&self) -> MutexGuard<'a, Ledger> {
+        self.copier.ledger.lock()
     }
 
     /// The planned source tables by their target table.
@@ -315,7 +306,7 @@ impl<'a> Round<'a> {
 
 /// Publishes how many rows were replaced or ignored because of duplicate keys.
 fn show_duplicates(cell: &StatusCell, ledger: &Mutex<Ledger>) {
-    let duplicates = locked(ledger).duplicates();
+    let duplicates = ledger.lock().duplicates();
     cell.update(|view| view.duplicate_rows = duplicates);
 }
 

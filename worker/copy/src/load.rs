@@ -22,21 +22,14 @@ use dm_store::fence::table_def;
 use dm_subtask::{end::EarlyEnd, target::triggers};
 use tokio::task::JoinSet;
 
-use crate::{
-    Round,
-    copy::{SegmentQueue, TableCopy, locked},
-    error::Error,
-    planned_table::RoutedTable,
-    round::{RoundEnd, writers},
-    target::{self, Wanted},
-};
+use crate::{Round, copy::{SegmentQueue, TableCopy}, error::Error, planned_table::RoutedTable, round::{RoundEnd, writers}, target::{self, Wanted}};
 
 /// Loads the segments that are left.
 pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let ledger = run.ledger().clone();
     let mut chunks = segments(&ledger)?;
     let tables = route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
-    let position = locked(&run.copier.estimated).view.clone();
+    let position = run.copier.estimated.lock().view.clone();
     run.estimate(&tables, &position);
     let (copies, targets) = prepare(run, &tables, &ledger).await?;
     let round = run.new_round(position, None, copies, run.duplicate_rules(&tables, targets), VecDeque::new());

@@ -33,15 +33,7 @@ use mysql_async::Conn;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::{
-    Estimated, Round, RoundKind, View,
-    copy::locked,
-    error::Error,
-    identity::TableIdentity,
-    own_rows::{self, ALL_ROWS, Shards},
-    planned_table::{PlannedTable, RoutedTable},
-    source, target,
-};
+use crate::{Estimated, Round, RoundKind, View, error::Error, identity::TableIdentity, own_rows::{self, ALL_ROWS, Shards}, planned_table::{PlannedTable, RoutedTable}, source, target};
 
 /// Rows that one DELETE removes while a table is emptied.
 const EMPTY_ROWS: u64 = 10_000;
@@ -346,7 +338,7 @@ impl Round<'_> {
         }
         writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
         self.ledger().put(row);
-        let cause = locked(&self.copier.interruption).as_ref().map(|error| format!(" (interrupted by: {error})"));
+        let cause = self.copier.interruption.lock().as_ref().map(|error| format!(" (interrupted by: {error})"));
         let reason = format!("{reason}{}", cause.unwrap_or_default());
         info!(table = %name, reason, "the table is copied again from its beginning");
         self.ownership.context.cell.announce(|view| {
@@ -454,7 +446,7 @@ impl Round<'_> {
             estimated.tables.insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
         }
         drop(ledger);
-        *locked(&self.copier.estimated) = estimated;
+        *self.copier.estimated.lock() = estimated;
     }
 
     fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {

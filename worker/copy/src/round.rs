@@ -8,10 +8,7 @@ mod partitions;
 mod view_limit;
 pub(crate) mod writers;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, atomic::Ordering},
-};
+use std::{collections::{BTreeMap, BTreeSet, VecDeque}, sync::{Arc, atomic::Ordering}};
 
 use dm_config::task::OnDuplicate;
 use dm_copy_plan::{
@@ -43,17 +40,12 @@ use dm_subtask::{
 use dm_translate::Feature;
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::{
-    Round, RoundKind, View,
-    copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, Readers, SharedScans, TableCopy, locked, pair},
-    error::Error,
-    planned_table::{PlannedTable, RoutedTable},
-    show_duplicates, target,
-};
+use crate::{Round, RoundKind, View, copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, Readers, SharedScans, TableCopy, pair}, error::Error, planned_table::{PlannedTable, RoutedTable}, show_duplicates, target};
 
 /// InnoDB reports this size even for an empty table.
 const PAGE_BYTES: u64 = 16 << 10;
@@ -336,7 +328,7 @@ impl<'a> Round<'a> {
         if let Some(error) = &cause {
             warn!(error, "going on with a new view of the source");
         }
-        *locked(&self.copier.interruption) = cause;
+        *self.copier.interruption.lock() = cause;
         RoundEnd::Again(error)
     }
 
@@ -412,7 +404,7 @@ impl<'a> Round<'a> {
         if self.stop.is_requested() {
             return Err(EarlyEnd::End(UnitEnd::Drained));
         }
-        let changed = std::mem::take(&mut *locked(&round.changed));
+        let changed = std::mem::take(&mut *round.changed.lock());
         let is_changed = !changed.is_empty();
         self.changed.extend(changed);
         if lost.is_none() && !is_changed && self.ledger().is_complete() {

@@ -1,12 +1,10 @@
 //! What a worker counts for the whole process: failed operations, and CPU time.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use dm_runtime::metrics::CpuUsage;
 use dm_subtask::counters::MetricValue;
+use parking_lot::Mutex;
 
 /// The `type` label of `dm_worker_operate_error`, with the original DM's values. All are exported from the start, even
 /// those that this worker never counts.
@@ -72,19 +70,15 @@ impl Default for ProcessMetrics {
 
 impl ProcessMetrics {
     pub fn failed(&self, operation: Operation) {
-        *lock(&self.failed).entry(operation).or_default() += 1;
+        *self.failed.lock().entry(operation).or_default() += 1;
     }
 
     pub(super) fn operate_errors(&self) -> Vec<(Vec<String>, MetricValue)> {
-        let failed = lock(&self.failed);
+        let failed = self.failed.lock();
         failed.iter().map(|(operation, n)| (vec![operation.as_str().to_owned()], MetricValue::Counter(*n))).collect()
     }
 
     pub(super) fn cpu_percent(&self) -> f64 {
         self.cpu.percent()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

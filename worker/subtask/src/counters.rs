@@ -6,11 +6,9 @@
 mod fence;
 pub mod series;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 
 use self::series::{COUNTED, SeriesKind};
@@ -95,7 +93,7 @@ impl SubtaskMetrics {
     pub fn count(&self, series: &str, labels: &[&str]) -> u64 {
         let Some(values) = self.series.get(series) else { return 0 };
         let key: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();
-        match lock(values).get(&key) {
+        match values.lock().get(&key) {
             Some(MetricValue::Counter(count)) => *count,
             Some(MetricValue::Gauge(_) | MetricValue::Histogram(_)) | None => 0,
         }
@@ -103,12 +101,12 @@ impl SubtaskMetrics {
 
     pub fn of(&self, series: &str) -> Vec<(Vec<String>, MetricValue)> {
         let Some(values) = self.series.get(series) else { return Vec::new() };
-        lock(values).iter().map(|(labels, value)| (labels.clone(), value.clone())).collect()
+        values.lock().iter().map(|(labels, value)| (labels.clone(), value.clone())).collect()
     }
 
     fn change(&self, series: &str, labels: &[&str], change: impl FnOnce(&mut MetricValue)) {
         let Some((name, values)) = self.series.get_key_value(series) else { return };
-        let mut values = lock(values);
+        let mut values = values.lock();
         let mut key: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();
         if !values.contains_key(&key) {
             if values.len() >= MAX_LABEL_VALUES {
@@ -121,8 +119,4 @@ impl SubtaskMetrics {
             change(value);
         }
     }
-}
-
-fn lock(values: &Mutex<Values>) -> MutexGuard<'_, Values> {
-    values.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,18 +6,11 @@
 //! A turn consists of two permits. A start whose target is silent gives the worker's permit up, because the target may
 //! be unreachable. It keeps the target's permit, because the target may just as well be overloaded.
 
-use std::{
-    collections::BTreeMap,
-    future::poll_fn,
-    num::NonZero,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    thread,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::poll_fn, num::NonZero, pin::pin, sync::Arc, thread, time::Duration};
 
 use dm_runtime::Tasks;
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
     time::{sleep, timeout},
@@ -66,7 +59,7 @@ impl StartQueue {
     }
 
     fn turns_of(&self, target: &str) -> Arc<Semaphore> {
-        let mut targets = lock(&self.targets);
+        let mut targets = self.targets.lock();
         // Every permit and every waiter has a reference.
         targets.retain(|_, turns| Arc::strong_count(turns) > 1);
         Arc::clone(targets.entry(target.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(self.n_turns))))
@@ -111,18 +104,18 @@ impl StartTurn {
 
     /// Lets the next start begin. It does nothing if the turn is not held.
     pub fn end(&self) {
-        *lock(&self.of_worker) = None;
-        *lock(&self.of_target) = None;
+        *self.of_worker.lock() = None;
+        *self.of_target.lock() = None;
     }
 
     /// Gives the worker's permit up, and keeps the target's.
     pub(crate) fn let_other_targets_pass(&self) {
-        *lock(&self.of_worker) = None;
+        *self.of_worker.lock() = None;
     }
 
     /// Takes a permit of `turns`, unless `held` has had one since it was last given up.
     async fn take(&self, held: &Held, turns: Arc<Semaphore>) {
-        if lock(held).is_some() {
+        if held.lock().is_some() {
             return;
         }
         // the semaphore is never closed
@@ -132,12 +125,8 @@ impl StartTurn {
             sleep(limit).await;
             drop(permit);
         });
-        *lock(held) = Some(AbortOnDropHandle::new(hold));
+        *held.lock() = Some(AbortOnDropHandle::new(hold));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -11,15 +11,13 @@ pub mod refused_row;
 pub mod view;
 mod wire;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use dm_model::{Epoch, SourceId, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use dm_relay::Relay;
 use dm_throttle::Throttle;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::view::{
@@ -44,12 +42,12 @@ pub struct StatusCell {
 
 impl StatusCell {
     pub fn read(&self) -> StatusView {
-        self.lock().clone()
+        self.view.lock().clone()
     }
 
     /// Changes counters and positions. They are sent with the next heartbeat.
     pub fn update(&self, change: impl FnOnce(&mut StatusView)) {
-        let mut view = self.lock();
+        let mut view = self.view.lock();
         change(&mut view);
         view.remember();
     }
@@ -87,10 +85,6 @@ impl StatusCell {
     pub fn metrics(&self) -> &Arc<SubtaskMetrics> {
         &self.metrics
     }
-
-    fn lock(&self) -> MutexGuard<'_, StatusView> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// One status cell for each subtask of this worker.
@@ -122,7 +116,7 @@ impl Board {
         former: Option<&Former>,
         now: UnixMillis,
     ) -> StatusCell {
-        let mut cells = self.lock();
+        let mut cells = self.cells.lock();
         let mut view = StatusView::new(epoch, desired_revision);
         view.ownership.unsettled =
             cells.get(&id).map(StatusCell::read).is_some_and(|old| old.epoch == epoch && old.ownership.unsettled);
@@ -149,7 +143,7 @@ impl Board {
     /// with it. A subtask that is unsettled stays until [`keep`](Self::keep) removes it, because the leader must not
     /// take it for stopped.
     pub fn close(&self, id: &SubtaskId, epoch: Epoch) {
-        let mut cells = self.lock();
+        let mut cells = self.cells.lock();
         if cells.get(id).map(StatusCell::read).is_some_and(|view| view.epoch == epoch && !view.ownership.unsettled) {
             cells.remove(id);
         }
@@ -159,7 +153,7 @@ impl Board {
 
     /// Removes all subtasks for which `is_kept` says false.
     pub fn keep(&self, mut is_kept: impl FnMut(&SubtaskId, Epoch) -> bool) {
-        self.lock().retain(|id, cell| is_kept(id, cell.read().epoch));
+        self.cells.lock().retain(|id, cell| is_kept(id, cell.read().epoch));
     }
 
     /// Returns when something was announced since the last call. Cancel safe.
@@ -202,12 +196,12 @@ impl Board {
 
     /// The handle stays the same, so that running subtasks notice when the relay log is enabled.
     pub fn relay(&self, source: &SourceId) -> Relay {
-        self.relays.lock().unwrap_or_else(PoisonError::into_inner).entry(source.clone()).or_default().clone()
+        self.relays.lock().entry(source.clone()).or_default().clone()
     }
 
     /// Of the enabled relay logs.
     pub fn relay_statuses(&self) -> Vec<(SourceId, dm_relay::Status)> {
-        let relays = self.relays.lock().unwrap_or_else(PoisonError::into_inner);
+        let relays = self.relays.lock();
         relays.iter().filter_map(|(source, relay)| Some((source.clone(), relay.status()?))).collect()
     }
 
@@ -216,10 +210,6 @@ impl Board {
     }
 
     pub fn cells(&self) -> Vec<(SubtaskId, StatusCell)> {
-        self.lock().iter().map(|(id, cell)| (id.clone(), cell.clone())).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SubtaskId, StatusCell>> {
-        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cells.lock().iter().map(|(id, cell)| (id.clone(), cell.clone())).collect()
     }
 }

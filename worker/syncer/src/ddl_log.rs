@@ -5,16 +5,13 @@
 //!
 //! A DDL is identified by its sequence number.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::{BTreeMap, BTreeSet}, time::Instant};
 
 use dm_fence::SequenceNumber;
 use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{BinlogPosition, TableName, name::quote_identifier};
 use dm_subtask::{log_field, status::recent_ddls::RecentDdls};
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 /// The DDLs in progress. All streams of a subtask share it, because a catch-up stream finishes a long DDL that the main
@@ -55,12 +52,12 @@ impl DdlLog {
             since: Instant::now(),
             warnings: Vec::new(),
         };
-        self.started().entry(ddl).or_insert_with(first).targets.extend(targets);
+        self.started.lock().entry(ddl).or_insert_with(first).targets.extend(targets);
     }
 
     /// Writes the line, unless no piece was started.
     pub(super) fn finish(&self, ddl: SequenceNumber) {
-        let Some(StartedDdl { excerpt, targets, position, since, warnings }) = self.started().remove(&ddl) else {
+        let Some(StartedDdl { excerpt, targets, position, since, warnings }) = self.started.lock().remove(&ddl) else {
             return;
         };
         let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
@@ -73,7 +70,7 @@ impl DdlLog {
     /// Records how the DDL's translation differs from it. If a piece was started, that is reported only once the target has
     /// executed the DDL.
     pub(super) fn translated(&self, ddl: SequenceNumber, warnings: &[String]) {
-        match self.started().get_mut(&ddl) {
+        match self.started.lock().get_mut(&ddl) {
             Some(started) if started.warnings.is_empty() => started.warnings = warnings.to_vec(),
             Some(_) => {}
             None => self.report(warnings),
@@ -90,10 +87,6 @@ impl DdlLog {
 
     /// Forgets a DDL that the target refused.
     pub(super) fn discard(&self, ddl: SequenceNumber) {
-        self.started().remove(&ddl);
-    }
-
-    fn started(&self) -> MutexGuard<'_, BTreeMap<SequenceNumber, StartedDdl>> {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+        self.started.lock().remove(&ddl);
     }
 }

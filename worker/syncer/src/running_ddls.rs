@@ -3,11 +3,7 @@
 //!
 //! TiDB runs DDL as a job.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_fence::{JobState, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
@@ -16,6 +12,7 @@ use dm_store::fence::{
     DdlPiece, RunningDdl,
     activity::{Activity, TargetClient},
 };
+use parking_lot::Mutex;
 
 /// One statement per applier.
 #[derive(Debug, Default)]
@@ -47,7 +44,7 @@ impl DdlStatuses {
             is_adopted: ddl.is_adopted,
             activity: ddl.activity,
         };
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         match all.get_mut(&applier) {
             Some(known) if known.statement == shown.statement && known.connection == shown.connection => {
                 *known = ShownDdl { since: known.since, ..shown };
@@ -57,25 +54,21 @@ impl DdlStatuses {
     }
 
     pub(super) fn end(&self, applier: u16) {
-        self.lock().remove(&applier);
+        self.0.lock().remove(&applier);
     }
 
     pub(super) fn of(&self, applier: u16) -> Option<ShownDdl> {
-        self.lock().get(&applier).cloned()
+        self.0.lock().get(&applier).cloned()
     }
 
     /// The appliers whose statement has begun at least this long ago.
     pub(super) fn older_than(&self, age: Duration) -> Vec<u16> {
         let latest = clock::wall().0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-        self.lock().iter().filter(|(_, ddl)| ddl.since.0 <= latest).map(|(applier, _)| *applier).collect()
+        self.0.lock().iter().filter(|(_, ddl)| ddl.since.0 <= latest).map(|(applier, _)| *applier).collect()
     }
 
     pub(super) fn texts(&self) -> Vec<String> {
-        self.lock().values().map(text).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, ShownDdl>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().values().map(text).collect()
     }
 }
 

@@ -12,13 +12,10 @@ mod checkout;
 mod pool;
 mod replication_wait;
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_model::TableName;
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::{sleep, timeout},
@@ -106,21 +103,21 @@ impl Context {
 
     /// The tables to compare, as they were last listed. A later listing does not change the returned catalog.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&lock(&self.catalog))
+        Arc::clone(&self.catalog.lock())
     }
 
     pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
-        *lock(&self.catalog) = catalog;
+        *self.catalog.lock() = catalog;
     }
 
     /// Whether the table differs as a whole or cannot be compared. The follower skips its changes, because no single
     /// row could alter that result.
     pub(crate) fn has_given_up(&self, table: &TableName) -> bool {
-        lock(&self.given_up).contains(table)
+        self.given_up.lock().contains(table)
     }
 
     pub(crate) fn set_given_up(&self, tables: BTreeSet<TableName>) {
-        *lock(&self.given_up) = tables;
+        *self.given_up.lock() = tables;
     }
 
     /// The connections are taken last, because a server may close one that is idle during a long wait for the limits.
@@ -130,9 +127,4 @@ impl Context {
         let servers = self.pool.take().await?;
         Ok(Checkout::new(self, servers, turn, permit))
     }
-}
-
-/// Ignores poisoning: every critical section is a single operation, so a job that panics leaves no partial update.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

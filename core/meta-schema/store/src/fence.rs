@@ -23,16 +23,14 @@ pub mod tables;
 pub mod takeover;
 pub mod tidb_server;
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::{Arc, atomic::{AtomicUsize, Ordering}};
 
 pub use applier::{Applier, SqlWrite, TimedPart, ddl_waiting::DdlWaiting, open, resolve_commit};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl, activity};
 use dm_fence::Acknowledged;
 use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 use dm_mysql::{Connector, Purpose, text};
+use parking_lot::{Mutex, MutexGuard};
 pub use outcome::ApplierOutcome;
 pub use records::{
     chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa, stream,
@@ -114,7 +112,7 @@ impl FenceTarget {
 
     /// The commits that are known to be acknowledged.
     pub(crate) fn acknowledged(&self) -> MutexGuard<'_, Acknowledged> {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.acknowledged.lock()
     }
 
     /// Connections with the fence's timeouts; idle ones must be pinged.

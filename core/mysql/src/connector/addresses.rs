@@ -8,13 +8,10 @@ mod choice;
 mod error;
 mod role_poller;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::db::DbConfig;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
 pub use self::{error::AddressError, role_poller::RolePoller};
@@ -94,7 +91,7 @@ type Choices = BTreeMap<String, (Instant, Option<String>)>;
 
 fn choices() -> MutexGuard<'static, Choices> {
     static CHOICES: Mutex<Choices> = Mutex::new(BTreeMap::new());
-    let mut choices = CHOICES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut choices = CHOICES.lock();
     choices.retain(|_, (asked_at, _)| asked_at.elapsed() < CHOICE_LIFETIME);
     choices
 }

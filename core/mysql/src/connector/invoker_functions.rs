@@ -4,11 +4,7 @@
 //! only grants and the definitions of routines, and opens no user's view. It can be raced: a function that is created
 //! afterwards runs in the sessions that are open by then. Only an account without EXECUTE is safe from that.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::{Duration, Instant}};
 
 use dm_config::db::DbConfig;
 use dm_model::{
@@ -20,6 +16,7 @@ use dm_model::{
     },
 };
 use mysql_async::{Conn, prelude::FromRow};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::Account;
@@ -82,7 +79,7 @@ pub(super) async fn check(conn: &mut Conn, config: &DbConfig) -> Result<()> {
 
 fn current_check(account: Account) -> Passed {
     static CHECKS: Mutex<BTreeMap<Account, Passed>> = Mutex::new(BTreeMap::new());
-    let mut checks = CHECKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut checks = CHECKS.lock();
     let passed = checks.entry(account).or_default();
     if passed.get().is_some_and(|time| time.elapsed() > VALIDITY) {
         *passed = Passed::default();

@@ -5,15 +5,12 @@
 
 mod file;
 
-use std::{
-    env, io,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{env, io, time::Duration};
 
 use dm_config::db::{AllowedPasswords, DbConfig, ExternalPassword, Password};
 use dm_runtime::token::{ADMIN_TOKEN_ENV, CLUSTER_TOKEN_ENV};
 use mysql_async::DriverError;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{Error, error::password::PasswordError, error_number};
@@ -27,7 +24,7 @@ static DENIED: Mutex<Vec<(DbConfig, Instant)>> = Mutex::new(Vec::new());
 
 /// Lets all connections of this process use these variables and files, in addition to those allowed before.
 pub fn allow(passwords: &AllowedPasswords) {
-    let mut allowed = lock(&ALLOWED);
+    let mut allowed = ALLOWED.lock();
     allowed.env.extend_from_slice(&passwords.env);
     allowed.paths.extend_from_slice(&passwords.paths);
 }
@@ -36,7 +33,7 @@ pub fn allow(passwords: &AllowedPasswords) {
 pub(crate) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError> {
     let Some(origin) = &config.external_password else { return Ok(config.clone()) };
     let login = DbConfig { password: read(origin).await?, ..config.clone() };
-    let mut denied = lock(&DENIED);
+    let mut denied = DENIED.lock();
     denied.retain(|(_, until)| Instant::now() < *until);
     if denied.iter().any(|(earlier, _)| *earlier == login) { Err(denial(&login, origin)) } else { Ok(login) }
 }
@@ -50,7 +47,7 @@ pub(crate) fn login_failed(login: &DbConfig, source: mysql_async::Error) -> Erro
     if let Some(origin @ ExternalPassword::File(_)) = &login.external_password
         && error_number::number(&source) == Some(error_number::ACCESS_DENIED)
     {
-        lock(&DENIED).push((login.clone(), Instant::now() + DENIAL_PAUSE));
+        DENIED.lock().push((login.clone(), Instant::now() + DENIAL_PAUSE));
         return denial(login, origin).into();
     }
     Error::Connect { host, port, source }
@@ -61,7 +58,7 @@ fn denial(login: &DbConfig, origin: &ExternalPassword) -> PasswordError {
 }
 
 async fn read(origin: &ExternalPassword) -> Result<Password, PasswordError> {
-    let allowed = lock(&ALLOWED).clone();
+    let allowed = ALLOWED.lock().clone();
     // The prefix `DM_*` must not expose the cluster's own tokens.
     if !allowed.contains(origin) || [ADMIN_TOKEN_ENV, CLUSTER_TOKEN_ENV].contains(&origin.setting().1) {
         return Err(PasswordError::NotAllowed { origin: origin.clone() });
@@ -84,10 +81,6 @@ fn parse(text: &str) -> io::Result<Password> {
         line if line.contains(['\n', '\0']) => Err(io::Error::other("it is not a single line of text")),
         line => Ok(Password(line.to_owned())),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -7,12 +7,9 @@
 //! A full port also closes the HTTP connection that has been idle longest. gRPC connections, which carry the workers'
 //! sessions, and connections with a request in flight are never closed for another.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The limits of one port.
@@ -78,7 +75,7 @@ impl Connections {
 
     /// A slot for a connection from this address. `None`: the port is full of connections that are in use.
     pub(super) fn arrive(&self, peer: IpAddr) -> Option<ConnectionSlot> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let n_from = inner.present.values().filter(|client| client.peer == peer).count();
         let n_silent = inner.present.values().filter(|client| !client.has_spoken).count();
         if n_from >= self.bounds.per_peer {
@@ -105,10 +102,6 @@ impl Connections {
         drop(inner);
         Some(ConnectionSlot { connections: self.clone(), number, leave })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Inner {
@@ -124,7 +117,7 @@ impl Inner {
 impl ConnectionSlot {
     /// The client sent a request, so it is not silent any more.
     pub(super) fn begin(&self, protocol: Protocol) -> InFlight {
-        if let Some(client) = self.connections.lock().present.get_mut(&self.number) {
+        if let Some(client) = self.connections.inner.lock().present.get_mut(&self.number) {
             client.has_spoken = true;
             client.is_grpc |= protocol == Protocol::Grpc;
             client.n_in_flight += 1;
@@ -133,13 +126,13 @@ impl ConnectionSlot {
     }
 
     pub(super) fn has_spoken(&self) -> bool {
-        self.connections.lock().present.get(&self.number).is_some_and(|client| client.has_spoken)
+        self.connections.inner.lock().present.get(&self.number).is_some_and(|client| client.has_spoken)
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let inner = &mut *self.connections.lock();
+        let inner = &mut *self.connections.inner.lock();
         if let Some(client) = inner.present.get_mut(&self.number) {
             client.n_in_flight -= 1;
             client.last_used = inner.next;
@@ -149,7 +142,7 @@ impl Drop for InFlight {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.connections.lock().present.remove(&self.number);
+        self.connections.inner.lock().present.remove(&self.number);
     }
 }
 

@@ -3,11 +3,9 @@
 //! The query runs in the task of one caller. Errors are not shared: if that caller fails or is cancelled, the next one
 //! executes its own query.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::{Duration, Instant}};
 
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 /// How long a caller waits for others, whose connections may hang, before it executes its own query.
@@ -66,7 +64,7 @@ impl<K: PartialEq, V> Answers<K, V> {
     }
 
     fn slot(&self, key: K) -> Arc<Slot<V>> {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         if let Some((_, slot)) = slots.iter().find(|(known, _)| *known == key) {
             return Arc::clone(slot);
         }
@@ -77,14 +75,10 @@ impl<K: PartialEq, V> Answers<K, V> {
 
     /// Keeps the slots that other callers are using. `own` is that of this caller.
     fn forget_older_than(&self, max_age: Duration, own: &Arc<Slot<V>>) {
-        self.lock().retain(|(_, slot)| {
+        self.slots.lock().retain(|(_, slot)| {
             let has_callers = Arc::strong_count(slot) > 1 + usize::from(Arc::ptr_eq(slot, own));
             has_callers || slot.newest.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < max_age)
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Entry<K, V>>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -127,6 +121,6 @@ mod tests {
         {
             assert_eq!(answers.get(key, max_age, query(Ok(own))).await, Ok(Arc::new(expected)));
         }
-        assert!(answers.lock().is_empty());
+        assert!(answers.slots.lock().is_empty());
     }
 }

@@ -3,8 +3,9 @@
 //! A socket belongs to the runtime that has opened it, and the runtime of a subtask ends with that subtask. So these
 //! tasks run on one thread of their own. They must only wait, and never compute for long.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, Runtime},
     sync::{Notify, watch},
@@ -57,7 +58,7 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut all = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.running.lock();
         all.retain(|(_, running)| running.upgrade().is_some_and(|running| running.values.has_changed().is_ok()));
         if let Some(running) = all.iter().find(|(known, _)| *known == key).and_then(|(_, running)| running.upgrade()) {
             running.joined.notify_one();
@@ -76,7 +77,7 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
 /// Falls back to the caller's runtime while the operating system refuses another thread.
 fn runtime() -> Handle {
     static RUNTIME: Mutex<Option<Runtime>> = Mutex::new(None);
-    let mut runtime = RUNTIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut runtime = RUNTIME.lock();
     if runtime.is_none() {
         *runtime = threads::build("shared", 1).ok();
     }

@@ -1,10 +1,9 @@
 //! Keeps the most recent log lines in memory, for support bundles. A process that logs to standard error has no file to
 //! read them from.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
 
 /// About 5,000 lines.
 const MAX_BYTES: usize = 1 << 20;
@@ -15,11 +14,11 @@ static LINES: Mutex<Lines> = Mutex::new(Lines { lines: VecDeque::new(), n_bytes:
 
 /// The last MiB that this process has logged at level INFO and above, in the text format and oldest first.
 pub fn recent() -> String {
-    LINES.lock().unwrap_or_else(PoisonError::into_inner).lines.iter().map(AsRef::<str>::as_ref).collect()
+    LINES.lock().lines.iter().map(AsRef::<str>::as_ref).collect()
 }
 
 pub(super) fn record(line: &str) {
-    LINES.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+    LINES.lock().push(line);
 }
 
 #[derive(Default)]

@@ -122,7 +122,7 @@ async fn renewed_files_take_effect_and_broken_ones_do_not() {
     let (folder, _, tls) = identity("us");
     let before = tls.configs().0.unwrap();
     let look = |tls: &Tls| {
-        let mut state = tls.inner.state.lock().unwrap();
+        let mut state = tls.inner.state.lock();
         state.looked -= LOOK_PERIOD;
         drop(state);
         tls.configs().0.unwrap()

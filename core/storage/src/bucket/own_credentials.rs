@@ -3,9 +3,8 @@
 //!
 //! The allow-list belongs to the process, like its credentials. Nothing that arrives over the network can extend it.
 
-use std::sync::{Mutex, PoisonError};
-
 use dm_config::storage::S3Address;
+use parking_lot::Mutex;
 use url::Url;
 
 use crate::error::Cause;
@@ -15,7 +14,7 @@ static ALLOWED: Mutex<Vec<Url>> = Mutex::new(Vec::new());
 /// Lets addresses without keys name these endpoints, in addition to those allowed before. Scheme, host, port and path
 /// must match. An invalid URL allows nothing.
 pub fn allow_endpoints(endpoints: &[String]) {
-    ALLOWED.lock().unwrap_or_else(PoisonError::into_inner).extend(endpoints.iter().filter_map(|it| parse(it)));
+    ALLOWED.lock().extend(endpoints.iter().filter_map(|it| parse(it)));
 }
 
 /// An address without an endpoint means Amazon S3, or `AWS_ENDPOINT_URL` of the process.
@@ -25,7 +24,7 @@ pub(super) fn check(address: &S3Address) -> Result<(), Cause> {
         return Err(Cause::Refused("the region is invalid".to_owned()));
     }
     let Some(endpoint) = &address.endpoint else { return Ok(()) };
-    let allowed = ALLOWED.lock().unwrap_or_else(PoisonError::into_inner);
+    let allowed = ALLOWED.lock();
     if parse(endpoint).is_some_and(|url| allowed.contains(&url)) {
         Ok(())
     } else {

@@ -1,14 +1,12 @@
 //! Changes wall clocks. The effect is proven if the process itself answers with the wrong time, and with the right time
 //! afterwards.
 
-use std::{
-    sync::Mutex,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use dm_tests::http;
 use dm_tests::wait;
+use parking_lot::Mutex;
 
 use super::{WHO_LIMIT, resolve};
 use crate::{clock::Clocks, environment::Environment, history::Effect, plan::Role};
@@ -105,7 +103,7 @@ async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<S
         if (found - to_s).abs() <= SLACK_S {
             return Ok(Some(format!("{name} answers with a date {found:+} s off")));
         }
-        let mut before = before.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut before = before.lock();
         let (since, first) = *before.get_or_insert((Instant::now(), date));
         if since.elapsed() < STILL {
             return Ok(None);

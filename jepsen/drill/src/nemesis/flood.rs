@@ -3,15 +3,12 @@
 //! The effect is proven if each kind of request was served, or refused because of the overload. `check-task` and
 //! `list-member` must have been served. Checker 17 decides whether the cluster stayed stable.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Result;
 use dm_proto::pb::{self, master_client::MasterClient};
 use dm_tests::{http, wait};
+use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::sleep};
 use tonic::{
     Code, Status,
@@ -94,14 +91,14 @@ impl Flood {
         let proven = wait::until("answers", ANSWER_LIMIT, || async { Ok(answers.prove_effect().then_some(())) }).await;
         self.clients.shutdown().await;
         let counts: Vec<String> =
-            answers.lock().iter().map(|((kind, answer), count)| format!("{kind:?} {answer:?} {count}")).collect();
+            answers.0.lock().iter().map(|((kind, answer), count)| format!("{kind:?} {answer:?} {count}")).collect();
         if proven.is_ok() { Effect::Proven(counts.join(", ")) } else { Effect::NotSeen(counts.join(", ")) }
     }
 }
 
 impl Answers {
     fn prove_effect(&self) -> bool {
-        let counts = self.lock();
+        let counts = self.0.lock();
         CLIENTS.into_iter().all(|(kind, _)| {
             let may_be_refused = !matches!(kind, Kind::CheckTask | Kind::ListMember);
             counts.contains_key(&(kind, Answer::Served))
@@ -110,11 +107,7 @@ impl Answers {
     }
 
     fn count(&self, kind: Kind, answer: Answer) {
-        *self.lock().entry((kind, answer)).or_default() += 1;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Kind, Answer), u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock().entry((kind, answer)).or_default() += 1;
     }
 }
 

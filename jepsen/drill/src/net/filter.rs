@@ -104,7 +104,7 @@ impl View {
     }
 
     fn held<T>(&self, f: impl FnOnce(&mut BTreeMap<Block, usize>) -> T) -> T {
-        f(&mut self.cuts.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+        f(&mut self.cuts.lock())
     }
 
     async fn change(&self, blocks: Vec<Block>, verb: &str) -> Result<()> {

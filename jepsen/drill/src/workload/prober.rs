@@ -4,13 +4,11 @@
 //! It records when writes were acknowledged. The measured interruption is never shorter than what a client notices, and
 //! at most one interval longer.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use dm_proto::meta::PutRequest;
+use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
 use super::{Record, register};
@@ -24,12 +22,12 @@ pub struct Acks(Arc<Mutex<Vec<u64>>>);
 
 impl Acks {
     pub fn times(&self) -> Vec<u64> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// The number of writes that were acknowledged after this time.
     pub fn n_since(&self, from_ns: u64) -> usize {
-        let times = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let times = self.0.lock();
         times.len() - times.partition_point(|time| *time < from_ns)
     }
 }
@@ -55,7 +53,7 @@ pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)
                 let key = format!("probe/{}", n % 8);
                 let request = PutRequest { key, value: n.to_string(), client: String::new(), seq: 0 };
                 if let Ok(Ok(_)) = tokio::time::timeout(LIMIT, client.put(request)).await {
-                    let mut times = shared.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                    let mut times = shared.0.lock();
                     // The lock is held here, so that the times stay in order.
                     times.push(record.now());
                 }

@@ -5,14 +5,12 @@
 //! unknown. The small transactions also write the tick with which the lag is measured. All writers know the last tick
 //! that was committed.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use fastrand::Rng;
 use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
+use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
 use super::Record;
@@ -36,12 +34,12 @@ pub struct Ticks(Arc<Mutex<Vec<(u64, u64)>>>);
 
 impl Ticks {
     pub fn all(&self) -> Vec<(u64, u64)> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// The last number.
     pub fn last(&self) -> u64 {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).last().map_or(0, |(n, _)| *n)
+        self.0.lock().last().map_or(0, |(n, _)| *n)
     }
 }
 
@@ -108,7 +106,7 @@ impl Writer {
             );
             if let Completion::Ok { .. } = self.completion(&sql).await {
                 let at_ms = self.record.now() / 1_000_000;
-                ticks.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((n, at_ms));
+                ticks.0.lock().push((n, at_ms));
             }
         }
     }

@@ -105,7 +105,7 @@ async fn entries_beyond_the_cache_are_read_from_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(dir.path()).unwrap();
     store.blocking_append(entries(0..50)).await.unwrap();
-    store.cache_mut().purge(29);
+    store.shared.cache.write().purge(29);
     assert_eq!(store.try_get_log_entries(10..50).await.unwrap(), entries(10..50));
     let some = store.entries(10, 50, 300).await.unwrap();
     assert_eq!(some, entries(10..10 + some.len() as u64));

@@ -8,15 +8,11 @@
 //! RocksDB lost acknowledged writes. The mark must never be ahead of the database, so it is lowered before a
 //! truncation.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError, RwLock, mpsc},
-    thread::JoinHandle,
-    time::{Duration, Instant},
-};
+use std::{io, sync::{Arc, mpsc}, thread::JoinHandle, time::{Duration, Instant}};
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 use tokio::sync::oneshot;
@@ -154,7 +150,7 @@ impl LogWriter {
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
-        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock();
         let mut sorted = samples.recent.clone();
         sorted.sort_unstable();
         let at = |percent: usize| {
@@ -262,7 +258,7 @@ impl WriterState {
         }
         let started = Instant::now();
         self.medium.write_synced(&self.database, batch)?;
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner).add(started.elapsed(), n_entries);
+        self.samples.lock().add(started.elapsed(), n_entries);
         if let Some(vote) = vote {
             // written before the answer, so that this file has every vote that was given
             tracing::info!(
@@ -275,7 +271,7 @@ impl WriterState {
         }
         if let Some(last) = last {
             self.acked.raise(last)?;
-            self.cache.write().unwrap_or_else(PoisonError::into_inner).flushed(last);
+            self.cache.write().flushed(last);
         }
         Ok(())
     }

@@ -10,15 +10,12 @@
 //!
 //! A peer that does not answer is no alarm here: Raft determines who is alive.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
 
 use dm_proto::raft as pb;
 use dm_state::state::DIGEST_FORMAT;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -85,17 +82,13 @@ pub struct Alarm {
 }
 
 impl GroupHealth {
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, PeerHealth>> {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn agreement(&self) -> Agreement {
-        self.agreement.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.agreement.lock().clone()
     }
 
     /// Members that have reported that their disk is nearly full.
     pub(super) fn low_disks(&self) -> BTreeSet<u64> {
-        self.lock().iter().filter(|(_, reported)| reported.disk_low).map(|(node, _)| *node).collect()
+        self.reported.lock().iter().filter(|(_, reported)| reported.disk_low).map(|(node, _)| *node).collect()
     }
 }
 
@@ -197,7 +190,7 @@ async fn ask_others(watched: &Watched) {
         Some((*node, PeerHealth::from(reply)))
     });
     let answers = futures::future::join_all(asked).await;
-    let mut reported = health.lock();
+    let mut reported = health.reported.lock();
     reported.retain(|node, _| members.iter().any(|(member, _)| member == node));
     reported.values_mut().for_each(|reported| reported.is_silent = true);
     reported.extend(answers.into_iter().flatten());
@@ -205,12 +198,12 @@ async fn ask_others(watched: &Watched) {
 
 fn compare(watched: &Watched) -> Result<(), Error> {
     let metrics = watched.raft.metrics().borrow_watched().clone();
-    let others = watched.health.lock().iter().map(|(node, reported)| (*node, reported.hashes.clone())).collect();
+    let others = watched.health.reported.lock().iter().map(|(node, reported)| (*node, reported.hashes.clone())).collect();
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
     match evaluate(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
         HashComparison::Agree(mut agreement) => {
-            let mut present = watched.health.agreement.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut present = watched.health.agreement.lock();
             agreement.checked = agreement.checked.max(present.checked);
             if agreement.differing != present.differing && !agreement.differing.is_empty() {
                 let nodes = agreement.differing.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
@@ -242,7 +235,7 @@ impl Node {
         if self.shared.disk.is_low() {
             alarms.push(Alarm { name: name(self.node_id()), text: full(self.shared.disk.free()) });
         }
-        for (node, reported) in self.shared.health.lock().iter().filter(|(_, reported)| reported.disk_low) {
+        for (node, reported) in self.shared.health.reported.lock().iter().filter(|(_, reported)| reported.disk_low) {
             alarms.push(Alarm { name: name(*node), text: full(reported.free_disk_bytes) });
         }
         for node in self.shared.health.agreement().differing {
@@ -259,7 +252,7 @@ impl Node {
     /// Whether another master should lead because the disk here is nearly full. As long as this one leads, commands
     /// that add to the state are refused. True only while a voter with enough space answers that is not in `left_out`.
     pub fn should_make_way(&self, left_out: &BTreeSet<u64>) -> bool {
-        let reported = self.shared.health.lock();
+        let reported = self.shared.health.reported.lock();
         let has_room =
             |node: &u64| reported.get(node).is_some_and(|reported| !reported.disk_low && !reported.is_silent);
         let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
@@ -280,7 +273,7 @@ impl Node {
         let voters: BTreeSet<u64> = self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
         let n_low = self.shared.health.low_disks().intersection(&voters).count();
         let blocks = n_low > 0 && voters.len() - n_low <= voters.len() / 2;
-        let reported = self.shared.health.lock();
+        let reported = self.shared.health.reported.lock();
         let fullest =
             reported.values().filter(|reported| reported.disk_low).map(|reported| reported.free_disk_bytes).min();
         fullest.filter(|_| blocks)

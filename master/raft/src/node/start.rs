@@ -6,13 +6,7 @@
 //! membership from that list. Any other master *joins*: the leader assigns its node id and adds it as a learner, and it
 //! then asks to become a voter.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::raft::{self as pb, raft_peer_server::RaftPeerServer};
 use dm_runtime::{Shutdown, serve, tls::Tls};
@@ -20,6 +14,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
+use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,

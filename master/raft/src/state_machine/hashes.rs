@@ -4,15 +4,10 @@
 //! so the interval grows with the number of subtasks, and the cost for each entry does not. A hash is left out if another
 //! one is still being computed, except at a multiple of [`ALWAYS`]. Only the last [`KEPT`] are remembered.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU32, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicU32, Ordering}}};
 
 use dm_state::State;
+use parking_lot::Mutex;
 
 /// The fewest entries between two hashes.
 const OFTEN: u64 = 64;
@@ -32,7 +27,7 @@ pub(crate) struct Hashes {
 
 impl Hashes {
     pub(crate) fn known(&self) -> StateHashes {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.known.lock().clone()
     }
 
     /// Whether the state after the entry at `index` is hashed, if it has `n_subtasks`.
@@ -53,7 +48,7 @@ impl Hashes {
     }
 
     fn put(&self, index: u64, hash: u64) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.insert(index, hash);
         while known.len() > KEPT {
             known.pop_first();

@@ -2,15 +2,13 @@
 //! the response can report how long the cluster accepted no writes. An *evicted* master is one that an operator has
 //! barred from leading.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{MasterName, error::Coded};
 use dm_proto::pb::{LeaderOp, OperateLeaderRequest, TransferLeaderRequest, TransferLeaderResponse};
 use dm_raft::node::{SlowDisk, TransferError};
 use dm_state::{Command, Rejection, command::SetEvicted};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -157,11 +155,11 @@ impl WriteProbe {
         self.stop.cancel();
         // it was cancelled or has panicked; what it has measured is used in both cases
         let _ = self.done.await;
-        self.successes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.successes.lock().clone()
     }
 
     fn read(&self) -> Successes {
-        self.successes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.successes.lock().clone()
     }
 }
 
@@ -173,7 +171,7 @@ async fn run(context: Context, successes: Arc<Mutex<Successes>>, stop: Cancellat
             wrote = timeout(PROBE_LIMIT, context.cluster.node().write_own_entry()) => wrote.unwrap_or(false),
         };
         if wrote {
-            successes.lock().unwrap_or_else(PoisonError::into_inner).0.push(Instant::now());
+            successes.lock().0.push(Instant::now());
         }
         sleep(PROBE_PERIOD).await;
     }

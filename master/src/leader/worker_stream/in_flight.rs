@@ -3,9 +3,10 @@
 //! Every heartbeat asks for a command again until the command is applied. A worker that ends hundreds of subtasks sends a
 //! heartbeat for each, so without this list the number of Raft entries would be quadratic.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dm_state::Command;
+use parking_lot::Mutex;
 
 /// Cheap to clone; all clones are one list.
 #[derive(Clone, Default)]
@@ -14,7 +15,7 @@ pub(super) struct InFlight(Arc<Mutex<Vec<Command>>>);
 impl InFlight {
     /// Adds and returns those of `commands` that are not in flight yet.
     pub(super) fn begin(&self, mut commands: Vec<Command>) -> Vec<Command> {
-        let mut in_flight = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = self.0.lock();
         commands.retain(|command| !in_flight.contains(command));
         in_flight.extend_from_slice(&commands);
         commands
@@ -22,7 +23,7 @@ impl InFlight {
 
     /// The proposals have succeeded or failed. The next heartbeat may repeat them.
     pub(super) fn finish(&self, commands: &[Command]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|command| !commands.contains(command));
+        self.0.lock().retain(|command| !commands.contains(command));
     }
 }
 

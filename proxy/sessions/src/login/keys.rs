@@ -1,9 +1,8 @@
 //! The secrets that all logins share, and the RSA-OAEP by which `caching_sha2_password` sends a password without TLS.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use dm_proxy_protocol::handshake::Keyring;
 use getrandom::SysRng;
+use parking_lot::{Mutex, MutexGuard};
 use rsa::{
     PrivateKey, PublicKey,
     pkcs8::{DecodePublicKey, EncodePublicKey, LineEnding},
@@ -33,7 +32,7 @@ impl Keys {
     }
 
     pub(crate) fn keyring(&self) -> MutexGuard<'_, Keyring> {
-        self.keyring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keyring.lock()
     }
 
     pub(crate) async fn public_pem(&self) -> Result<String> {

@@ -1,12 +1,13 @@
 //! Hands the chunks of a round to its pairs of connections, until the round expires.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::collections::VecDeque;
 
 use dm_copy_plan::ledger::ChunkJob;
 use dm_model::TableName;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::{CopyRound, LazySplit, TableCopy, locked};
+use super::{CopyRound, LazySplit, TableCopy};
 
 #[derive(Debug)]
 pub(crate) struct Jobs {
@@ -52,13 +53,13 @@ impl Jobs {
     }
 
     pub(super) fn next<'a>(&self, round: &'a CopyRound) -> Next<'a> {
-        let Queue { jobs, last, is_splitting } = &mut *locked(&self.queue);
+        let Queue { jobs, last, is_splitting } = &mut *self.queue.lock();
         if *is_splitting {
             return Next::Wait;
         }
         while let Some(job) = jobs.pop_front() {
             let (name, table) = (&job.row.table, &round.tables[&job.row.table]);
-            let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !locked(&round.ledger).is_done(it)));
+            let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !round.ledger.lock().is_done(it)));
             let is_begun = |last: &TableName| table.one_view.is_some() && table.one_view == round.tables[last].one_view;
             let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);
             if is_late || !round.can_copy(name) {
@@ -81,7 +82,7 @@ impl Jobs {
 
     /// Takes back the `rest` of the range in [`Next::Split`].
     pub(super) fn end_split(&self, rest: Option<ChunkJob>) {
-        let mut queue = locked(&self.queue);
+        let mut queue = self.queue.lock();
         queue.is_splitting = false;
         if let Some(rest) = rest {
             queue.jobs.push_front(rest);
@@ -92,14 +93,14 @@ impl Jobs {
 impl CopyRound {
     /// Whether the table has chunks left that this round can copy.
     pub(crate) fn is_copying(&self, name: &TableName) -> bool {
-        let is_done = locked(&self.ledger).is_done(name);
+        let is_done = self.ledger.lock().is_done(name);
         !is_done && self.can_copy(name)
     }
 
     /// Whether the view can be read for the table, and for each of its unfinished prerequisites.
     fn can_copy(&self, name: &TableName) -> bool {
-        let is_readable = |name: &TableName| self.tables.contains_key(name) && !locked(&self.changed).contains(name);
-        let is_done = |name: &TableName| locked(&self.ledger).is_done(name);
+        let is_readable = |name: &TableName| self.tables.contains_key(name) && !self.changed.lock().contains(name);
+        let is_done = |name: &TableName| self.ledger.lock().is_done(name);
         is_readable(name) && self.tables[name].prerequisites.iter().all(|other| is_done(other) || is_readable(other))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The cut is stored before either part is copied. It changes no covered range, so a crash at any point is harmless.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::collections::BTreeSet;
 
 use dm_copy_plan::ledger::ChunkJob;
 use dm_store::fence::chunk as checkpoint;
@@ -11,8 +11,9 @@ use dm_subtask::{
     target::writer::Writer,
 };
 use dm_throttle::Limiter;
+use parking_lot::Mutex;
 
-use super::{CopyRound, PairEnd, Readers, locked};
+use super::{CopyRound, PairEnd, Readers};
 use crate::{error::Error, source::splitter::Splitter, target};
 
 /// The splitting of one table in one round.
@@ -36,7 +37,7 @@ impl LazySplit {
     }
 
     pub(super) fn is_due(&self, job: &ChunkJob, limiter: &Limiter) -> bool {
-        let is_unscanned = locked(&self.numbers).unscanned.contains(&job.row.chunk);
+        let is_unscanned = self.numbers.lock().unscanned.contains(&job.row.chunk);
         is_unscanned && self.splitter.should_split(&job.chunk, limiter)
     }
 
@@ -72,14 +73,14 @@ impl LazySplit {
             EarlyEnd::End(UnitEnd::Drained) => PairEnd::Drained,
             early_end => PairEnd::Left(early_end),
         })?;
-        let mut ledger = locked(&round.ledger);
+        let mut ledger = round.ledger.lock();
         rows.into_iter().for_each(|row| ledger.put(row));
         Ok(Some(rest))
     }
 
     /// The number for the rest of a range that was cut.
     fn next_number(&self) -> u32 {
-        let mut numbers = locked(&self.numbers);
+        let mut numbers = self.numbers.lock();
         let next = numbers.last + 1;
         numbers.last = next;
         numbers.unscanned.insert(next);

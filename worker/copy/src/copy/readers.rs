@@ -3,12 +3,9 @@
 //! A connection is lent again only if its borrower returns it. One that is dropped instead may be in the middle of a
 //! query, and would give the next borrower that query's rows. The view is closed when the last pair drops the pool.
 
-use std::sync::Mutex;
-
 use mysql_async::Conn;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-
-use super::locked;
 
 #[derive(Debug)]
 pub(crate) struct Readers {
@@ -57,7 +54,7 @@ impl Readers {
     /// Waits for a connection, in the order of the calls. `None`: all are closed. Cancel safe.
     pub(super) async fn lend(&self) -> Option<Lease<'_>> {
         self.idle.acquire().await.ok()?.forget();
-        let conn = locked(&self.pool).idle.pop()?;
+        let conn = self.pool.lock().idle.pop()?;
         Some(Lease { conn, loan: Loan { readers: self, is_settled: false } })
     }
 }
@@ -67,7 +64,7 @@ impl Lease<'_> {
     pub(super) fn give_back(self) {
         let Self { conn, mut loan } = self;
         loan.is_settled = true;
-        locked(&loan.readers.pool).idle.push(conn);
+        loan.readers.pool.lock().idle.push(conn);
         loan.readers.idle.add_permits(1);
     }
 
@@ -77,7 +74,7 @@ impl Lease<'_> {
         let readers = self.loan.readers;
         let is_last = {
             // One lock for both steps, or two borrowers could close the last two connections.
-            let mut pool = locked(&readers.pool);
+            let mut pool = readers.pool.lock();
             let is_last = pool.n_open == 1;
             pool.n_open -= usize::from(!is_last);
             is_last
@@ -92,7 +89,7 @@ impl Lease<'_> {
 
 impl Drop for Loan<'_> {
     fn drop(&mut self) {
-        let mut pool = locked(&self.readers.pool);
+        let mut pool = self.readers.pool.lock();
         pool.n_open -= usize::from(!self.is_settled);
         if pool.n_open == 0 {
             self.readers.idle.close();

@@ -1,10 +1,7 @@
 //! Copies chunks whose rows come from a dump instead of the source. Such a chunk is a segment of a file, and resumes by
 //! skipping the rows that its checkpoint counts.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use dm_copy_plan::{Chunk, ledger::ChunkJob};
 use dm_dump::reader::SegmentReader;
@@ -12,14 +9,13 @@ use dm_dumpfile::{Rows, Segment};
 use dm_fence::ChunkRow;
 use dm_storage::Storage;
 use dm_subtask::target::writer::Writer;
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
     task::coop::consume_budget,
 };
 
-use super::{
-    ChunkBatch, CopyRound, Error, OpenBatch, PairEnd, QUEUE, ReadEnd, SmallChunks, TableCopy, locked, transfer,
-};
+use super::{ChunkBatch, CopyRound, Error, OpenBatch, PairEnd, QUEUE, ReadEnd, SmallChunks, TableCopy, transfer};
 
 /// The segments that are left, in the order of their files and offsets.
 pub(in super::super) struct SegmentQueue {
@@ -68,7 +64,7 @@ impl SegmentQueue {
             if round.stop.is_requested() {
                 break PairEnd::Drained;
             }
-            let Some(job) = locked(&self.jobs).pop_front() else { break small.finish(&mut writer).await };
+            let Some(job) = self.jobs.lock().pop_front() else { break small.finish(&mut writer).await };
             let Some((name, table)) = round.tables.get_key_value(&job.row.table) else { continue };
             let (tx, rx) = mpsc::channel(QUEUE);
             let chunk = ChunkJob { row: job.row.clone(), chunk: Chunk::ALL, split_from: None };

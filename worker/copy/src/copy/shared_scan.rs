@@ -5,16 +5,14 @@
 //! It is done only when the scan is complete and its own batches are committed, so the table is done exactly when all
 //! shares are. Anything less is copied again from the start.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Mutex,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 use dm_copy_plan::ledger::{ChunkJob, is_extra_share};
 use dm_model::TableName;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{ChunkBatch, OpenBatch, QUEUE, ReadEnd, locked};
+use super::{ChunkBatch, OpenBatch, QUEUE, ReadEnd};
 
 /// The scans of one round.
 #[derive(Debug)]
@@ -45,7 +43,7 @@ impl SharedScans {
         read: impl FnOnce(mpsc::Sender<ChunkBatch>) -> F,
     ) -> ReadEnd {
         let Some(scan) = self.0.get(table) else { return read(tx).await };
-        let scan_tx = locked(&scan.tx).take();
+        let scan_tx = scan.tx.lock().take();
         match scan_tx {
             Some(scan_tx) => tokio::join!(read(scan_tx), scan.forward(tx)).0,
             None => {

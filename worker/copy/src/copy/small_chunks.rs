@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
+use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, write_chunk};
 
 /// With fewer tables there is little to gain, and a lock on one target table should not delay the others.
 const MIN_TABLES: usize = 20;
@@ -128,7 +128,7 @@ impl<'a> SmallChunks<'a> {
             Ok(_) => {
                 dm_subtask::fail_point::pass("small-chunks-done");
                 self.held.clear();
-                rows.into_iter().for_each(|row| locked(&self.round.ledger).put(row));
+                rows.into_iter().for_each(|row| self.round.ledger.lock().put(row));
                 WriteEnd::Complete
             }
             Err(WriteRefusal::Data { .. }) => self.commit_singly(writer).await,

@@ -3,16 +3,15 @@
 //! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a connection. And each
 //! transaction waits for a [`Turn`], so that a lower limit takes effect before the chunks in progress end.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, sync::Mutex, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use dm_model::{UnixMillis, server::Concurrency};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::Instant,
 };
 use tracing::debug;
-
-use super::locked;
 
 /// How long a trial waits for its additional pairs. They never come if too few chunks are left.
 const WARM_UP_LIMIT: Duration = Duration::from_secs(10);
@@ -81,7 +80,7 @@ impl WriteLimit {
     /// Waits until fewer transactions run than the limit allows, in the order of the calls.
     pub(super) async fn turn(&self, pair: u16) -> Turn<'_> {
         let permit = self.turns.acquire().await.ok();
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.n_running += 1;
         if state.is_measurable(pair) {
             state.concurrency.on_sent(self.now(), pair);
@@ -97,7 +96,7 @@ impl WriteLimit {
 impl Turn<'_> {
     /// Reports the commit to the controller.
     pub(super) fn committed(self, n_rows: u64) {
-        let (mut state, n_rows) = (locked(&self.limit.state), usize::try_from(n_rows).unwrap_or(0));
+        let (mut state, n_rows) = (self.limit.state.lock(), usize::try_from(n_rows).unwrap_or(0));
         let (before, n_running) = (state.concurrency.limit(), state.n_running);
         state.concurrency.on_committed(self.limit.now(), self.pair, n_rows, n_running);
         state.warm.insert(self.pair);
@@ -112,7 +111,7 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut state = locked(&self.limit.state);
+        let mut state = self.limit.state.lock();
         state.n_running -= 1;
         let limit = state.concurrency.limit();
         if state.n_permits <= limit {
@@ -143,7 +142,7 @@ mod tests {
         let n_turns = turns.len();
         let end = UnixMillis(limit.now().0 + (latency * (n_turns as u32).div_ceil(capacity)).as_millis() as i64);
         for turn in &turns {
-            locked(&limit.state).concurrency.on_committed(end, turn.pair, 1000, n_turns);
+            limit.state.lock().concurrency.on_committed(end, turn.pair, 1000, n_turns);
         }
         n_turns
     }
@@ -151,7 +150,7 @@ mod tests {
     #[test]
     fn the_turns_follow_the_controller_up_and_down() {
         let limit = WriteLimit::new(4..=64);
-        locked(&limit.state).warm.extend(0..64);
+        limit.state.lock().warm.extend(0..64);
         let n_turns = [(); 5].map(|()| run_window(&limit, Duration::from_secs(60), 16));
         assert_eq!(n_turns, [4, 8, 16, 32, 16]);
     }
@@ -159,10 +158,10 @@ mod tests {
     #[test]
     fn the_logins_of_new_pairs_do_not_end_a_trial() {
         let limit = WriteLimit::new(4..=64);
-        locked(&limit.state).warm.extend(0..4);
+        limit.state.lock().warm.extend(0..4);
         assert_eq!(run_window(&limit, Duration::from_secs(60), 64), 4);
         assert_eq!(run_window(&limit, Duration::from_secs(600), 64), 8);
-        locked(&limit.state).warm.extend(4..8);
+        limit.state.lock().warm.extend(4..8);
         assert_eq!([(); 2].map(|()| run_window(&limit, Duration::from_secs(60), 64)), [8, 16]);
     }
 }

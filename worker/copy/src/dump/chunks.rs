@@ -1,12 +1,6 @@
 //! Reads the chunks of a dump on several connections and stages their files. Each connection holds one file in memory.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::{collections::{BTreeMap, VecDeque}, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}};
 
 use dm_config::task::FileOptions;
 use dm_copy_plan::{
@@ -24,6 +18,7 @@ use dm_mysql::error_number;
 use dm_subtask::status::StatusCell;
 use dm_throttle::Limiter;
 use mysql_async::{Conn, prelude::Queryable};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::tables::SourceTable;
@@ -119,7 +114,7 @@ impl ChunkQueue {
 
     /// The row count of each staged file.
     pub(super) fn manifest(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.manifest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.manifest.lock()
     }
 
     pub(super) fn counts(&self) -> Counts {

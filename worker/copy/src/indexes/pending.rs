@@ -3,10 +3,7 @@
 //! Every step starts from the table's current definition, so it can be repeated after a crash at any point. An ALTER
 //! that an earlier owner sent keeps running, and is waited for.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
-};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 
 use dm_copy_plan::secondary_indexes::{AddIndexes, SecondaryIndexes};
 use dm_ddl::table::Table;
@@ -25,10 +22,11 @@ use dm_subtask::{
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::{copy::locked, error::Error};
+use crate::error::Error;
 
 /// MySQL's default of 1 MiB, shared by all threads and indexes of an ALTER, costs several merge passes.
 /// 8 MiB saved a seventh of the target's CPU time, and 64 MiB saved less.
@@ -96,12 +94,12 @@ impl PendingIndexes {
 
     /// The target tables that lack indexes.
     pub fn tables(&self) -> BTreeSet<TableName> {
-        locked(&self.tables).iter().filter(|(_, it)| it.is_open()).map(|(table, _)| table.clone()).collect()
+        self.tables.lock().iter().filter(|(_, it)| it.is_open()).map(|(table, _)| table.clone()).collect()
     }
 
     /// Builds a table's indexes without waiting for its remaining rows. Returns whether it has them.
     pub fn build_now(&self, table: &TableName) -> bool {
-        locked(&self.tables).get_mut(table).is_none_or(|pending| {
+        self.tables.lock().get_mut(table).is_none_or(|pending| {
             pending.shards.clear();
             !pending.is_open()
         })
@@ -115,16 +113,16 @@ impl PendingIndexes {
     /// # Errors
     /// A build has failed.
     pub fn are_built(&self) -> Result<bool, EarlyEnd> {
-        locked(&self.failure).take().map_or_else(|| Ok(!locked(&self.tables).values().any(PendingTable::is_open)), Err)
+        self.failure.lock().take().map_or_else(|| Ok(!self.tables.lock().values().any(PendingTable::is_open)), Err)
     }
 
     pub(super) fn fail(&self, end: EarlyEnd) {
-        locked(&self.failure).get_or_insert(end);
+        self.failure.lock().get_or_insert(end);
     }
 
     /// Whether a table that is due must be built without concurrent writes.
     pub(super) fn has_exclusive(&self, is_loaded: impl Fn(&TableName) -> bool) -> bool {
-        locked(&self.tables).values().any(|it| it.is_exclusive() && it.shards.iter().all(&is_loaded))
+        self.tables.lock().values().any(|it| it.is_exclusive() && it.shards.iter().all(&is_loaded))
     }
 
     /// Reads what earlier owners have left. `intents` are those that the takeover found.
@@ -148,7 +146,7 @@ impl PendingIndexes {
 
     /// Makes this subtask responsible for the table's deferred indexes, and returns whether it has any.
     pub(super) fn claim(&self, table: &TableName, shards: &[TableName]) -> bool {
-        let is_pending = locked(&self.tables).get(table).is_some_and(|it| it.state != BuildState::Built);
+        let is_pending = self.tables.lock().get(table).is_some_and(|it| it.state != BuildState::Built);
         if is_pending {
             self.update(table, |it| {
                 it.shards = shards.to_vec();
@@ -162,7 +160,7 @@ impl PendingIndexes {
 
     /// Adds the deferred indexes to the current definition of a target table.
     pub(crate) fn complete(&self, table: &TableName, mut table_def: Table) -> Table {
-        if let Some(pending) = locked(&self.tables).get(table) {
+        if let Some(pending) = self.tables.lock().get(table) {
             pending.complete.complete(&mut table_def);
         }
         table_def
@@ -193,7 +191,7 @@ impl PendingIndexes {
     /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build). Unless `takes_any`,
     /// only one for which replication waits.
     pub(super) fn take(&self, takes_any: bool, is_loaded: impl Fn(&TableName) -> bool) -> Option<TableName> {
-        let mut tables = locked(&self.tables);
+        let mut tables = self.tables.lock();
         let is_due = |it: &PendingTable| {
             (takes_any || it.shards.is_empty() || it.is_exclusive()) && it.shards.iter().all(&is_loaded)
         };
@@ -284,7 +282,7 @@ impl PendingIndexes {
 
     /// Changes a table's entry, which is created if necessary, and publishes the result.
     fn update<T>(&self, table: &TableName, change: impl FnOnce(&mut PendingTable) -> T) -> T {
-        let mut tables = locked(&self.tables);
+        let mut tables = self.tables.lock();
         let piece = tables.values().map(|it| it.piece + 1).max().unwrap_or(0);
         let new = PendingTable {
             complete: SecondaryIndexes::default(),

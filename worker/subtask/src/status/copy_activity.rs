@@ -1,14 +1,9 @@
 //! Measures how the chunks of a full copy spend their time, from which `explain` names the bottleneck.
 
-use std::{
-    collections::VecDeque,
-    future::poll_fn,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::{Duration, Instant}};
 
 use dm_insight::explain::CopyProfile;
+use parking_lot::{Mutex, MutexGuard};
 
 const WINDOW: Duration = Duration::from_secs(10);
 /// A shorter observation gives no profile.
@@ -88,7 +83,7 @@ impl CopyActivity {
     }
 
     fn updated(&self) -> MutexGuard<'_, Totals> {
-        let mut totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = self.0.lock();
         let (now, n_active) = (Instant::now(), totals.n_active);
         let elapsed = now - totals.updated_at.replace(now).unwrap_or(now);
         totals.spent.iter_mut().zip(n_active).for_each(|(spent, n_active)| *spent += elapsed * n_active);

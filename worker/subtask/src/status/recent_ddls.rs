@@ -1,13 +1,11 @@
 //! The DDLs that a subtask has replicated recently. Every heartbeat repeats them, and the leader adds the new ones to
 //! the task's timeline, so neither a lost heartbeat nor a leader change loses one.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use dm_insight::timeline::{EventKind, ReplicatedDdl};
 use dm_model::UnixMillis;
+use parking_lot::Mutex;
 
 /// The timeline only counts the rest of a larger burst.
 const MAX_DDLS: usize = 16;
@@ -34,7 +32,7 @@ impl RecentDdls {
 
     fn add(&self, text: String, kind: EventKind) {
         let now = dm_runtime::clock::wall();
-        let mut ddls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ddls = self.0.lock();
         let (number, time) = ddls.back().map_or((1, now), |last| (last.number + 1, last.time.max(now)));
         let is_translation = kind == EventKind::Translation;
         let limit = if is_translation { MAX_TRANSLATIONS } else { MAX_DDLS };
@@ -47,7 +45,7 @@ impl RecentDdls {
 
     /// Oldest first.
     pub fn list(&self, now: UnixMillis) -> Vec<ReplicatedDdl> {
-        let ddls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let ddls = self.0.lock();
         ddls.iter().filter(|ddl| now.0 - ddl.time.0 < MAX_AGE_MS).cloned().collect()
     }
 }

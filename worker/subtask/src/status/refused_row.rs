@@ -5,16 +5,14 @@
 //! An UPDATE or DELETE finds its row by the n-th unique key (`Identity::Key(n)`) or, without a usable key, by all
 //! columns. An INSERT is shown with the first key.
 
-use std::{
-    fmt::{self, Write},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{fmt::{self, Write}, sync::Arc};
 
 use dm_model::{TableName, UnixMillis};
 use dm_row::{
     change::{Edit, Identity, RowChange},
     mapping::Mapping,
 };
+use parking_lot::Mutex;
 
 /// The maximum number of rows per subtask. `query-status` lists as many suspended tables.
 const MAX_ROWS: usize = 20;
@@ -81,7 +79,7 @@ pub struct RefusedRows(Arc<Mutex<Vec<RefusedRow>>>);
 impl RefusedRows {
     /// Replaces the row of the same table, or the oldest row if there are too many.
     pub fn record(&self, row: RefusedRow) {
-        let mut rows = self.lock();
+        let mut rows = self.0.lock();
         rows.retain(|old| old.source != row.source);
         rows.insert(0, row);
         rows.truncate(MAX_ROWS);
@@ -89,16 +87,12 @@ impl RefusedRows {
 
     /// Forgets the rows of the source tables for which `keep` returns false.
     pub fn retain(&self, keep: impl Fn(&TableName) -> bool) {
-        self.lock().retain(|row| keep(&row.source));
+        self.0.lock().retain(|row| keep(&row.source));
     }
 
     /// The rows, newest first.
     pub fn to_vec(&self) -> Vec<RefusedRow> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<RefusedRow>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }
 

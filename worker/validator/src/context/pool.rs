@@ -1,11 +1,11 @@
 //! Keeps connections between two pieces of work, because a login takes a dozen round trips and a piece only a few.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::lock;
 use crate::{
     error::Result,
     servers::{IDLE_LIMIT, Servers, Sources},
@@ -39,7 +39,7 @@ impl Pool {
     /// The connections that were used last, or new ones. Preferring the newest lets a surplus expire.
     pub(crate) async fn take(&self) -> Result<Servers> {
         self.close_expired();
-        let newest = lock(&self.idle).pop();
+        let newest = self.idle.lock().pop();
         match newest {
             Some((_, servers)) => Ok(servers),
             None => Servers::connect(self.new_sources()).await,
@@ -50,12 +50,12 @@ impl Pool {
     pub(crate) fn put_back(&self, mut servers: Servers) {
         // The next user would otherwise deduct this latency from work that did not include it.
         let _discarded = servers.take_latency();
-        lock(&self.idle).push((Instant::now(), servers));
+        self.idle.lock().push((Instant::now(), servers));
     }
 
     /// Closes the connections that have been unused for [`IDLE_LIMIT`].
     pub(crate) fn close_expired(&self) {
-        lock(&self.idle).retain(|(since, _)| since.elapsed() < IDLE_LIMIT);
+        self.idle.lock().retain(|(since, _)| since.elapsed() < IDLE_LIMIT);
     }
 
     /// Connections to the sources that are opened at their first use, and never come from the pool.

@@ -4,19 +4,16 @@
 //! gets rows from the task's other sources, the *peers*. They may be replicated by other workers, so their progress is
 //! polled from their progress rows in the target.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{Flavor, GtidSet, Location};
 use dm_store::validation::ValidationStore;
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
 
-use super::lock;
 use crate::{
     error::{Error, Result},
     handle::Progress,
@@ -46,11 +43,11 @@ impl ReplicationWait {
     }
 
     pub(super) fn has_caught_up_recently(&self) -> bool {
-        lock(&self.caught_up_at).is_some_and(|at| at.elapsed() <= MAX_LAG)
+        self.caught_up_at.lock().is_some_and(|at| at.elapsed() <= MAX_LAG)
     }
 
     pub(super) fn is_stalled(&self) -> bool {
-        lock(&self.stalled_at).is_some_and(|at| at.elapsed() < MAX_LAG)
+        self.stalled_at.lock().is_some_and(|at| at.elapsed() < MAX_LAG)
     }
 
     /// Asks `source` where its binlog ends, waits until replication has applied that, and returns that end.
@@ -69,7 +66,7 @@ impl ReplicationWait {
             self.reach(source_idx, &later_end).await?;
         }
         if source_idx == OWN {
-            *lock(&self.caught_up_at) = Some(Instant::now());
+            *self.caught_up_at.lock() = Some(Instant::now());
         }
         Ok(end)
     }
@@ -92,7 +89,7 @@ impl ReplicationWait {
                 return Err(Error::Waiting("replication to start".to_owned()));
             }
             if began.elapsed() > MAX_LAG {
-                *lock(&self.stalled_at) = Some(Instant::now());
+                *self.stalled_at.lock() = Some(Instant::now());
                 // Positions in binlogs with different base names have no order. Replication may have passed `end`
                 // without this loop noticing, so the caller must ask the source for a new end.
                 if applied.position.try_cmp(&end.position).is_none() {

@@ -1,14 +1,11 @@
 //! Binlog files in object storage, which cannot append. A file is a series of *segments* named `file/start-end`, each
 //! with complete events. The segments of two writers may overlap, and agree where they do.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 use dm_storage::Storage;
+use parking_lot::Mutex;
 
 use crate::{error::Result, rules::catalog::File};
 
@@ -38,14 +35,14 @@ impl Bucket {
                 segments.entry(path.to_owned()).or_default().push(range);
             }
         }
-        *self.segments() = segments;
+        *self.segments.lock() = segments;
         Ok(files.into_values().collect())
     }
 
     /// The rest of a segment that has `offset`; empty if there is none.
     pub(super) async fn read(&self, path: &str, offset: u64) -> Result<Bytes> {
         let find = |all: &Vec<Range<u64>>| all.iter().rfind(|it| it.contains(&offset)).cloned();
-        let Some(range) = self.segments().get(path).and_then(find) else { return Ok(Bytes::new()) };
+        let Some(range) = self.segments.lock().get(path).and_then(find) else { return Ok(Bytes::new()) };
         let bytes = self.storage.get(&segment_name(path, &range)).await?;
         Ok(bytes.slice(bytes.len().min((offset - range.start) as usize)..))
     }
@@ -53,22 +50,18 @@ impl Bucket {
     pub(super) async fn write(&self, path: &str, offset: u64, bytes: Bytes) -> Result<()> {
         let range = offset..offset + bytes.len() as u64;
         self.storage.put(&segment_name(path, &range), bytes).await?;
-        self.segments().entry(path.to_owned()).or_default().push(range);
+        self.segments.lock().entry(path.to_owned()).or_default().push(range);
         Ok(())
     }
 
     /// Deletes the newest segment first, so that an interrupted purge leaves the file's header.
     pub(super) async fn delete(&self, path: &str) -> Result<()> {
-        let Some(ranges) = self.segments().get(path).cloned() else { return Ok(self.storage.delete(path).await?) };
+        let Some(ranges) = self.segments.lock().get(path).cloned() else { return Ok(self.storage.delete(path).await?) };
         for range in ranges.iter().rev() {
             self.storage.delete(&segment_name(path, range)).await?;
         }
-        self.segments().remove(path);
+        self.segments.lock().remove(path);
         Ok(())
-    }
-
-    fn segments(&self) -> MutexGuard<'_, Segments> {
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

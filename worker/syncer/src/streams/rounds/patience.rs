@@ -4,12 +4,10 @@
 //! limit. But a fixed limit would repeat a step for ever if it always needs longer, as with thousands of tables or a
 //! lagging read replica. So the limit doubles whenever it is exceeded.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dm_subtask::log_field;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
@@ -33,10 +31,10 @@ impl Patience {
 
     /// Returns `None` if `attempt` exceeds both `max-view-age` and twice the duration of the last attempt.
     pub(super) async fn wait<T>(&self, attempt: impl Future<Output = T>) -> Option<T> {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         let (since, limit) = (Instant::now(), self.shortest.max(last * 2));
         let result = timeout(limit, attempt).await.ok();
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = since.elapsed();
+        *self.last.lock() = since.elapsed();
         if result.is_none() {
             let limit_ms = log_field::millis(limit);
             warn!(step = self.step, limit_ms, "a round of the copy is given up; the next one may take twice as long");

@@ -6,16 +6,11 @@
 //! connection until the response arrives, and stores it for the applier that *adopts* (takes over) the DDL. The key is
 //! the UUID of the DDL's intent.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}};
 
 use dm_fence::{Intent, ServerRun};
 use dm_mysql::error_number;
+use parking_lot::Mutex;
 
 /// Whether an applier does nothing but wait for the end of a DDL. Clones share the state.
 #[derive(Debug, Clone, Default)]
@@ -63,12 +58,12 @@ pub(in crate::fence) struct LeftAnswers(Arc<Mutex<BTreeMap<String, (ServerRun, A
 
 impl LeftAnswers {
     pub(in crate::fence) fn put(&self, sent: &Intent, server: ServerRun, answer: Answer) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(sent.uuid.clone(), (server, answer));
+        self.0.lock().insert(sent.uuid.clone(), (server, answer));
     }
 
     /// `None` after a restart of the server, which may have lost the statement's effect.
     pub(in crate::fence) fn of(&self, sent: &Intent, now: &ServerRun) -> Option<Answer> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         all.get(&sent.uuid).filter(|(server, _)| server.is_same_run(now)).map(|(_, answer)| answer.clone())
     }
 }
