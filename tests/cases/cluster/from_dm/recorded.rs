@@ -1,5 +1,5 @@
-//! Takes over from the four states that a real DM has left. The recordings are not in the repository: without the folder
-//! `shared/data/dm-checkpoint` beside it, these cases are skipped.
+//! Takes over from the four states that a real DM has left. The recordings are described in
+//! tests/testdata/dm-checkpoint/README.md.
 
 use std::{
     fs,
@@ -26,8 +26,7 @@ struct Harbour<'a> {
 }
 
 async fn play(target: Version, case: impl AsyncFnOnce(&mut Harbour<'_>) -> Result<()>) -> Result<()> {
-    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/dm-checkpoint");
-    ensure!(recordings.is_dir(), "the recordings are missing: {}", recordings.display());
+    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/dm-checkpoint");
     let bench = &mut super::start_without_source(ServerKind::MariaDb).await?;
     let target = &Server::start(target, ServerOptions::default().with_server_id(3)).await?;
     let start = |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
