@@ -4,6 +4,8 @@
 //! It understands Markdown links (`[text](page.md#heading)`, relative to the page) and names in text: `page.md`,
 //! `docs/page.md`, `page.md rule 4`, `page.md rules 4 and 9`, `page.md C4`, `page.md S3, S4`. A rule is a heading `Rule
 //! 4: …`; a label is the first cell of a table's row.
+//!
+//! An issue's number may not be cited, because the repository must be readable without its tracker.
 
 use std::{
     collections::BTreeSet,
@@ -61,12 +63,20 @@ static CITATION: LazyLock<Regex> = LazyLock::new(|| {
         .expect("invariant: it is constant")
 });
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[A-Z]?\d+").expect("invariant: it is constant"));
+static ISSUE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u)\b[Ii]ssues? #?\d+").expect("invariant: it is constant")
+});
 
 /// Every citation that leads nowhere, as a sentence.
 pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
     let pages: Vec<Page> = pages.iter().map(Page::new).collect();
     let mut found = Vec::new();
     for source in citing {
+        for issue in ISSUE.find_iter(&source.text) {
+            let path = source.path.display();
+            found.push(format!("{path}: give the reason instead of `{}`", issue.as_str()));
+        }
+
         for (i, line) in source.text.lines().enumerate() {
             let at = format!("{}:{}", source.path.display(), i + 1);
             for citation in CITATION.captures_iter(line) {
@@ -153,6 +163,14 @@ mod tests {
         ] {
             assert_eq!(check(text), Vec::<String>::new(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_issue_may_not_be_cited() {
+        let issue = format!("issue {}", 7);
+        let expected = format!("docs/adr/0001.md: give the reason instead of `{issue}`");
+
+        assert_eq!(check(&format!("as {issue} asks")), [expected]);
     }
 
     #[test]
