@@ -32,6 +32,22 @@ jobs:
           init-shell: none
       - run: .ci/run
 
+  # The minimum supported Rust version, which is `rust-version` in Cargo.toml.
+  msrv:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make msrv
+
   nightly:
     if: github.ref_type == 'tag'
     uses: ./.github/workflows/nightly.yml
@@ -64,7 +80,7 @@ jobs:
 
   # The only job with write access. It compiles nothing, so no dependency's build script runs here.
   publish:
-    needs: [test, nightly, dist]
+    needs: [test, msrv, nightly, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
