@@ -16,7 +16,7 @@ pub mod name;
 pub mod position;
 pub mod privilege;
 mod product;
-mod progress_table;
+pub mod quoting;
 pub mod server;
 mod shell;
 pub mod stage;

@@ -1,9 +1,13 @@
 //! Names that users choose. Every name is checked once, where it enters the program, by [`parse`](SourceId::parse);
 //! after that it is always valid. Names are compared byte by byte: `Shop` and `shop` are two tasks.
 
+mod progress_table;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::quoting::quote_identifier;
 
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -133,25 +137,6 @@ impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", quote_identifier(&self.schema), quote_identifier(&self.table))
     }
-}
-
-/// Puts an identifier into backticks and doubles the backticks inside, which is valid in every `sql_mode`.
-pub fn quote_identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
-/// The database name of a grant that covers only `database`.
-pub fn escape_pattern(database: &str) -> String {
-    database.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
-}
-
-/// The inverse of [`escape_pattern`]. Wildcards stay as they are.
-pub fn unescape_pattern(pattern: &str) -> String {
-    let (mut name, mut characters) = (String::new(), pattern.chars());
-    while let Some(next) = characters.next() {
-        name.push(if next == '\\' { characters.next().unwrap_or(next) } else { next });
-    }
-    name
 }
 
 /// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\`, which escapes any character.

@@ -10,13 +10,13 @@ mod rules;
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::db::DbConfig;
-use dm_model::{Flavor, GtidSet, TableName};
+use dm_model::{Flavor, GtidSet, TableName, quoting::literal};
 
 pub use self::{
     prefix::Prefix,
     problem::{ReplicaProblem, UnusableReplica},
 };
-use crate::{Error, Result, inspector::Inspector, text::literal};
+use crate::{Error, Result, inspector::Inspector};
 
 /// Connections to a primary and to its replica. Drop them if a call was cancelled.
 #[derive(Debug)]

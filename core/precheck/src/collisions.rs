@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_ddl::table::{IndexOn, Table};
-use dm_model::{TableName, human, name::quote_identifier};
+use dm_model::{TableName, human, quoting::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
 use crate::{

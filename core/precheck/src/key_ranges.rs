@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::SubtaskConfig;
 use dm_ddl::table::{DataType, Index, IndexOn, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
 use crate::{

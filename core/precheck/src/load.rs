@@ -8,13 +8,7 @@ use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, task::Meta};
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_model::{
-    Flavor, SourceId,
-    dump::{Notice, Start, Summary},
-    error::Report,
-    human,
-    name::quote_identifier,
-};
+use dm_model::{Flavor, SourceId, dump::{Notice, Start, Summary}, error::Report, human, quoting::quote_identifier};
 use dm_mysql::{Connector, Purpose, schema};
 use dm_store::source_position;
 use futures::future::BoxFuture;

@@ -4,12 +4,7 @@
 //! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
 
 use dm_ddl::table::{AutoIncrement, Column, DataType, ForeignKey, Table, print};
-use dm_model::{
-    TableName,
-    error::{Chain, Coded as _},
-    human::count,
-    name::quote_identifier,
-};
+use dm_model::{TableName, error::{Chain, Coded as _}, human::count, quoting::quote_identifier};
 use dm_mysql::scratch_schema::CreateAnswer;
 use dm_rules::table_ids::IdMode;
 

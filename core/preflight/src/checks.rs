@@ -12,13 +12,7 @@ use dm_migration::{
     files::META_SCHEMA,
     start::Intent,
 };
-use dm_model::{
-    Flavor, TableName,
-    error::{Coded, Report},
-    human::short_list,
-    server::check::{Fix, Requirement, Violation},
-};
-use dm_mysql::text::literal;
+use dm_model::{Flavor, TableName, error::{Coded, Report}, human::short_list, quoting::literal, server::check::{Fix, Requirement, Violation}};
 use dm_store::fence::tables::{CHUNK, PROGRESS};
 
 use crate::{

@@ -3,10 +3,9 @@
 //! the ADD may run while other shards still write `b`.
 
 use dm_ddl::SqlMode;
-use dm_ddl::table::{IndexKind, Table, print};
+use dm_ddl::table::{IndexKind, Table};
 use dm_ddl::tracker::Tracker;
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::{definition_literal, quote_identifier}};
 
 use crate::ddl::parse;
 use crate::element::{Definition, ElementKey, renamed};
@@ -91,7 +90,7 @@ impl Alter<'_> {
             clauses.push(format!("DEFAULT CHARSET={charset}{collation}"));
         }
         if from.comment != to.comment {
-            clauses.push(format!("COMMENT={}", print::quote_text(to.comment.as_deref().unwrap_or_default())));
+            clauses.push(format!("COMMENT={}", definition_literal(to.comment.as_deref().unwrap_or_default())));
         }
         clauses
     }

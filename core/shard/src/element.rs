@@ -6,7 +6,7 @@ use std::fmt;
 
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, plain_words, print};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 use serde::{Deserialize, Serialize};
 
 use crate::column;

@@ -3,6 +3,7 @@
 //! The validator uses them to look rows up by key and to bound key ranges.
 
 use dm_ddl::table::DataType;
+use dm_model::quoting;
 
 use crate::normal_form::NormalForm;
 
@@ -10,24 +11,19 @@ use crate::normal_form::NormalForm;
 pub(crate) fn of(data_type: &DataType, value: &[u8]) -> Option<String> {
     let is_number =
         |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.')) && text.parse::<f64>().is_ok();
-    let binary = |bytes: &[u8]| format!("x'{}'", hex::encode(bytes));
     Some(match (data_type, NormalForm::of(data_type), std::str::from_utf8(value)) {
         (DataType::Json | DataType::Geometry { .. } | DataType::Vector { .. } | DataType::Other { .. }, ..) => {
             return None;
         }
         (_, NormalForm::Decimal | NormalForm::Bits, Ok(text)) if is_number(text) => text.to_owned(),
         (_, NormalForm::Float, Ok(text)) if is_number(text) => format!("{text}e0"),
-        (DataType::Binary { .. } | DataType::VarBinary { .. }, ..) if !value.is_empty() => binary(value),
-        (DataType::Uuid, ..) if value.len() == 16 => binary(value),
-        (.., Ok(text)) => quote(text),
+        (DataType::Binary { .. } | DataType::VarBinary { .. }, ..) if !value.is_empty() => quoting::binary(value),
+        (DataType::Uuid, ..) if value.len() == 16 => quoting::binary(value),
+        (.., Ok(text)) => quoting::literal(text),
         // A string without a Unicode equivalent: a marker, then the bytes in the column's charset.
-        (.., Err(_)) if data_type.has_charset() => binary(value.strip_prefix(&[0xff]).unwrap_or(value)),
-        (.., Err(_)) => binary(value),
+        (.., Err(_)) if data_type.has_charset() => quoting::binary(value.strip_prefix(&[0xff]).unwrap_or(value)),
+        (.., Err(_)) => quoting::binary(value),
     })
-}
-
-pub(crate) fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''").replace('\0', "\\0"))
 }
 
 /// Whether every value of the type is either above this one or not. That does not hold for invalid dates, nor for

@@ -12,7 +12,7 @@ use std::{
 };
 
 use dm_ddl::table::DataType;
-use dm_model::name::quote_identifier;
+use dm_model::quoting::{self, quote_identifier};
 use sha2::{Digest, Sha256};
 
 use crate::{
@@ -105,7 +105,7 @@ impl Reader {
     /// A condition for exactly the rows of `key` for which the server has returned one of these [hashes](Self::key_hash).
     pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
         let (mut near, hashes) =
-            (self.lookup_condition(std::slice::from_ref(key))?, hashes.iter().map(|it| literal::quote(it)));
+            (self.lookup_condition(std::slice::from_ref(key))?, hashes.iter().map(|it| quoting::literal(it)));
         // After `IN` with one value, TiDB would hash that value instead of the column, whatever the collation.
         if self.side.is_tidb {
             let searched =
@@ -123,7 +123,7 @@ impl Reader {
 
     /// As [`exact_condition`](Self::exact_condition), for several keys and the hashes of them all. Not for TiDB.
     pub fn exact_condition_of_all(&self, keys: &[Key], hashes: &BTreeSet<String>) -> Option<String> {
-        let hashes = join(hashes.iter().map(|hash| literal::quote(hash)), ",");
+        let hashes = join(hashes.iter().map(|hash| quoting::literal(hash)), ",");
         Some(format!("({}) AND {} IN ({hashes})", self.lookup_condition(keys)?, self.key_hash()))
     }
 

@@ -1,10 +1,10 @@
 //! One of the tables of a comparison, and how its columns are read without loss.
 
 use dm_ddl::table::{Column, DataType, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::{self, quote_identifier}};
 use dm_projection::Projection;
 
-use crate::{literal, normal_form::NormalForm};
+use crate::normal_form::NormalForm;
 
 /// A table in a source or in the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl ComparisonSide {
     /// The expression that reads a column without loss, and the form of its result.
     pub(crate) fn field(&self, name: &str, in_target: &DataType) -> Option<(String, NormalForm)> {
         if let Some(value) = self.extracted_value(name) {
-            return Some((literal::quote(value), NormalForm::of(in_target)));
+            return Some((quoting::literal(value), NormalForm::of(in_target)));
         }
         let (at, column) = self.table_def.column(name)?;
         let name = quote_identifier(&column.name);

@@ -15,14 +15,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use dm_model::{
-    Product,
-    name::quote_identifier,
-    privilege::{
-        Platform,
-        line::{GRANT_OPTION, Grant, Level, Line},
-    },
-};
+use dm_model::{Product, privilege::{Platform, line::{GRANT_OPTION, Grant, Level, Line}}, quoting::{account_identifier, quote_identifier}};
 
 use self::login::Login;
 pub use self::{
@@ -178,8 +171,7 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 fn quoted(user: &str, host: &str) -> String {
-    let user = quote_identifier(user);
-    if host.is_empty() { user } else { format!("{user}@{}", quote_identifier(host)) }
+    if host.is_empty() { quote_identifier(user) } else { account_identifier(user, host) }
 }
 
 /// The quoted names in a list of roles, however the list quotes them.

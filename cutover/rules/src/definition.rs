@@ -4,7 +4,7 @@ use dm_ddl::{
     ParseContext, SqlMode,
     lexer::{TokenKind, character_len, lex},
 };
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use crate::tokens::Tokens;
 

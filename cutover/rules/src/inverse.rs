@@ -9,7 +9,7 @@ mod patterns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList, TablePattern},

@@ -11,7 +11,7 @@ pub mod shards;
 
 use std::collections::BTreeSet;
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::account_identifier};
 
 use self::names::Name;
 use crate::{
@@ -66,7 +66,7 @@ impl Object {
     /// The definer as an account name in SQL.
     pub fn quoted_definer(&self) -> String {
         let (user, host) = self.definer.rsplit_once('@').unwrap_or((self.definer.as_str(), "%"));
-        format!("{}@{}", quote_identifier(user), quote_identifier(host))
+        account_identifier(user, host)
     }
 
     /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise become the definer.

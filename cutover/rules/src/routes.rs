@@ -11,7 +11,7 @@ use dm_ddl::{
     ParseContext,
     lexer::{TokenKind, lex, without_comments},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::{escape_wildcards, quote_identifier}};
 
 /// Keywords after which an unqualified name is not a column or variable.
 const BEFORE_OBJECT: [&str; 8] = ["FROM", "JOIN", "INTO", "UPDATE", "ON", "TABLE", "TRUNCATE", "VIEW"];
@@ -64,7 +64,7 @@ impl Routes {
                 (target.to_string(), idx + 2)
             } else if let Some(target) = self.databases.get(&first.replace("\\_", "_")).filter(|_| is_grant_level) {
                 // In a GRANT, an unescaped underscore is a wildcard.
-                (quote_identifier(&target.replace('_', "\\_").replace('%', "\\%")), idx)
+                (quote_identifier(&escape_wildcards(target)), idx)
             } else if let Some(target) = self.objects.get(&TableName::new(from, first.as_str())) {
                 routed.references.extend((text(idx + 1) == "(").then(|| target.clone()));
                 if target.schema == to && target.table == first {

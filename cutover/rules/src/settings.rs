@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_ddl::table::{print::quote_text, standard_name};
-use dm_model::Product;
+use dm_ddl::table::standard_name;
+use dm_model::{Product, quoting::definition_literal};
 
 /// Variables that change results, and must be equal.
 const EQUAL: [&str; 14] = [
@@ -180,7 +180,7 @@ impl Settings {
         // TiDB shows the variables of features that it lacks, which the other items report.
         let is_unused = target.product == Product::TiDb && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
         let differs = if EQUAL.contains(&name) { !own.eq_ignore_ascii_case(other) } else { size(other)? < size(own)? };
-        let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { quote_text(own) };
+        let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { definition_literal(own) };
         (differs && !is_unused).then(|| SettingDifference {
             variable: name,
             values: None,
@@ -209,7 +209,7 @@ impl Settings {
             variable: "init_connect",
             values: Some(format!("{own:?} {other:?}")),
             text: "`init_connect` differs from the source's".to_owned(),
-            assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", quote_text(own))),
+            assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", definition_literal(own))),
         })
     }
 
@@ -233,7 +233,7 @@ impl Settings {
             variable: "time_zone",
             values: None,
             text: format!("`time_zone` is {} instead of {}", describe(target), describe(self)),
-            assignment: zone.map(|zone| format!("time_zone = {}", quote_text(&zone))),
+            assignment: zone.map(|zone| format!("time_zone = {}", definition_literal(&zone))),
         })
     }
 
@@ -252,7 +252,7 @@ impl Settings {
             variable: "sql_mode",
             values: None,
             text: format!("`sql_mode` {}", parts.join(", and ")),
-            assignment: is_possible.then(|| format!("sql_mode = {}", quote_text(&modes.join(",")))),
+            assignment: is_possible.then(|| format!("sql_mode = {}", definition_literal(&modes.join(",")))),
         })
     }
 
@@ -288,7 +288,7 @@ impl Settings {
             variable: "collation_server",
             values: None,
             text: format!("`collation_server` is {other} instead of {wanted}"),
-            assignment: Some(format!("collation_server = {}", quote_text(&wanted.replace("utf8mb3", "utf8")))),
+            assignment: Some(format!("collation_server = {}", definition_literal(&wanted.replace("utf8mb3", "utf8")))),
         })
     }
 }

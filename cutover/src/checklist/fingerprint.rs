@@ -9,8 +9,8 @@ use std::{
 };
 
 use dm_cutover_rules::writes::Scope;
-use dm_model::{TableName, human::short_list, privilege::Duty};
-use dm_mysql::{inspector::Inspector, schema::SYSTEM_SCHEMAS, text::literal};
+use dm_model::{TableName, human::short_list, privilege::Duty, quoting::literal};
+use dm_mysql::{inspector::Inspector, schema::SYSTEM_SCHEMAS};
 use dm_rules::online_ddl::TableKind;
 
 use crate::{Inventory, Migration, Result, Source, checklist::problem::ChecklistProblem};

@@ -11,7 +11,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Severity},
     plan::{Restriction, Role},
 };
-use dm_model::{TableName, UnixMillis, name::quote_identifier};
+use dm_model::{TableName, UnixMillis, quoting::quote_identifier};
 use dm_runtime::clock;
 use jiff::{SignedDuration, Span, civil::DateTime};
 

@@ -19,8 +19,8 @@ use dm_cutover_rules::{
     account::{Account, Condition, Plan},
     script,
 };
-use dm_model::error::Coded as _;
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::{error::Coded as _, quoting::literal};
+use dm_mysql::inspector::Inspector;
 
 use self::administrator::{Administrator, with_login};
 use crate::{

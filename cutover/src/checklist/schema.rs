@@ -11,11 +11,7 @@ use dm_cutover_rules::{
     script::Section,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
-use dm_model::{
-    Product, TableName,
-    human::{plural, short_list, short_list_of_clauses},
-    name::quote_identifier,
-};
+use dm_model::{Product, TableName, human::{plural, short_list, short_list_of_clauses}, quoting::quote_identifier};
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
 use dm_rules::table_ids::IdMode;
 use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};

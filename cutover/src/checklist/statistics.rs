@@ -8,15 +8,8 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Item, Topic};
-use dm_model::{
-    Flavor, TableName,
-    human::{plural, short_list},
-    privilege::{Databases, Duty},
-};
-use dm_mysql::{
-    inspector::{Inspector, Row},
-    text::literal,
-};
+use dm_model::{Flavor, TableName, human::{plural, short_list}, privilege::{Databases, Duty}, quoting::literal};
+use dm_mysql::inspector::{Inspector, Row};
 
 use crate::{
     Blockers, Failure, Inventory, Migration, Result,

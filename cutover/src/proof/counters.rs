@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_rules::counter::{Counter, NumberedBy, force, needs_force, with_margin};
-use dm_model::{Flavor, TableName, name::quote_identifier};
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::{Flavor, TableName, quoting::{literal, quote_identifier}};
+use dm_mysql::inspector::Inspector;
 use futures::future::try_join_all;
 
 use crate::{Blockers, Inventory, Migration, Result, Sequence};

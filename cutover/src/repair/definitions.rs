@@ -15,7 +15,7 @@ use dm_ddl::{
     CollationPolicy, Feature, SqlMode,
     table::{Column, Table, parse_create},
 };
-use dm_model::{TableName, human::short_list, name::quote_identifier};
+use dm_model::{TableName, human::short_list, quoting::quote_identifier};
 use dm_rules::online_ddl::TableKind;
 use dm_translate::Translator;
 use dm_validation::reconciliation::TablePair;

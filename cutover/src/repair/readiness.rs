@@ -7,12 +7,7 @@ use dm_cutover_machine::{
     plan::Program,
 };
 use dm_ddl::table::{Column, Index, IndexOn, Table, print};
-use dm_model::{
-    TableName,
-    human::short_list,
-    name::quote_identifier,
-    privilege::{Databases, Duty},
-};
+use dm_model::{TableName, human::short_list, privilege::{Databases, Duty}, quoting::quote_identifier};
 use dm_validation::reconciliation::TablePair;
 
 use super::{definitions, problem::RepairProblem};

@@ -2,8 +2,8 @@
 //! write is missed. A look that fails or is dropped can be repeated.
 
 use dm_cutover_rules::writes::Scan;
-use dm_model::{BinlogPosition, Location, server::check::Violation};
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::{BinlogPosition, Location, quoting::literal, server::check::Violation};
+use dm_mysql::inspector::Inspector;
 
 use crate::{
     Result, Source,

@@ -1,7 +1,7 @@
 //! Reads results as text, and writes account names as SQL.
 
 use dm_cutover_machine::plan::Account;
-use dm_model::name::quote_identifier;
+use dm_model::quoting::account_identifier;
 use dm_mysql::{Result, inspector::Inspector};
 
 /// Access to the database, table, column or command is denied, or the table does not exist in this version.
@@ -33,5 +33,5 @@ pub(crate) fn parse_account(text: &str) -> Account {
 }
 
 pub(crate) fn quote_account(account: &Account) -> String {
-    format!("{}@{}", quote_identifier(&account.user), quote_identifier(&account.host))
+    account_identifier(&account.user, &account.host)
 }

@@ -8,8 +8,8 @@ use dm_cutover_machine::{
     plan::{Account, Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::Footprint;
-use dm_model::{TableName, human::short_list};
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::{TableName, human::short_list, quoting::literal};
+use dm_mysql::inspector::Inspector;
 
 use crate::{
     Result,

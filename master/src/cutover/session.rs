@@ -14,7 +14,8 @@ use dm_cutover_machine::{
     plan::{Program, Role},
 };
 use dm_cutover_rules::rollback_plan::{lock_name, reverse_name};
-use dm_mysql::{inspector::Inspector, text::literal};
+use dm_model::quoting::literal;
+use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep};
 
 use super::{problem::DriverProblem, run::Run};

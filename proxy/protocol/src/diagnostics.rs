@@ -1,6 +1,8 @@
 //! What a statement leaves for the next one: `ROW_COUNT()`, `FOUND_ROWS()` and warnings. The proxy's own queries
 //! overwrite them, and no statement can set them. So the proxy saves them, and writes them into a statement that asks.
 
+use dm_model::quoting;
+
 use crate::Dialect;
 use crate::Untracked;
 use crate::link::Value;
@@ -136,7 +138,7 @@ impl Diagnostics {
             // A client may look the column up by its name.
             let ends_column = rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));
             if is_select_list && depth == 0 && (before.is("select") || before.is(",")) && ends_column {
-                out.extend(sql::identifier(&text[span]));
+                out.extend(quoting::client_identifier(&text[span]));
             }
         }
         [&out, &text[offset..]].concat()

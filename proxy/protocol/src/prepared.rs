@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dm_model::quoting;
+
 use crate::Violation;
 use crate::packet::{Fields, code};
 use crate::request::HEAD_BYTES;
@@ -258,6 +260,6 @@ fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Optio
                 [1, 4, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
             format!("'{}{:02}:{minute:02}:{second:02}.{micros:06}'", if sign == 0 { "" } else { "-" }, days * 24 + hour)
         }
-        _ => sql::string(fields.string()?),
+        _ => quoting::portable_literal(fields.string()?),
     })
 }

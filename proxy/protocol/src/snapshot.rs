@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dm_model::quoting;
 use mysql_common::constants::ColumnType as Type;
 
 use crate::link::{Client, Value};
@@ -54,7 +55,7 @@ pub(crate) fn setting(value: &Value) -> String {
     match &value.bytes {
         None => "NULL".to_owned(),
         Some(_) if is_number => word(value),
-        Some(_) => sql::string(value.to_text().replace("utf8mb3", "utf8").as_bytes()),
+        Some(_) => quoting::portable_literal(value.to_text().replace("utf8mb3", "utf8").as_bytes()),
     }
 }
 
@@ -112,7 +113,7 @@ pub(crate) async fn user_variables(
         if let Trace::UserVariable(name) = trace {
             names.push(name);
             groups.push(
-                ["(@", "CHARSET(@", "COLLATION(@"].map(|call| [call.as_bytes(), &sql::identifier(name), b")"].concat()),
+                ["(@", "CHARSET(@", "COLLATION(@"].map(|call| [call.as_bytes(), &quoting::client_identifier(name), b")"].concat()),
             );
         }
     }
@@ -131,7 +132,7 @@ fn typed_literal([value, charset, collation]: &[Value; 3]) -> Option<String> {
         Ok(Type::MYSQL_TYPE_DOUBLE) if !bytes.contains(&b'e') => format!("{}e0", word(value)),
         Ok(Type::MYSQL_TYPE_LONGLONG) if value.is_unsigned => format!("CAST({} AS UNSIGNED)", word(value)),
         Ok(number) if number.is_numeric_type() => word(value),
-        _ => format!("_{} X'{}' COLLATE `{}`", word(charset), hex::encode(bytes), word(collation)),
+        _ => format!("_{} {} COLLATE `{}`", word(charset), quoting::standard_binary(bytes), word(collation)),
     })
 }
 
@@ -164,7 +165,7 @@ pub(crate) async fn probe(
     escapes: Escapes,
 ) -> Result<Option<Pin>, Error> {
     if let Trace::TemporaryTable(database, name) = resource {
-        let query = [&b"SHOW CREATE TABLE "[..], &sql::identifier(database), b".", &sql::identifier(name)].concat();
+        let query = [&b"SHOW CREATE TABLE "[..], &quoting::client_identifier(database), b".", &quoting::client_identifier(name)].concat();
         let is_temporary =
             |[_, definition]: &[Value; 2]| definition.to_text().replace('\0', "").starts_with("CREATE TEMPORARY");
         let pin = Pin::TemporaryTable(format!("{}.{}", sql::printable(database), sql::printable(name)));
@@ -179,12 +180,12 @@ pub(crate) async fn probe(
 /// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in `character_set_connection`. So the probe
 /// repeats the client's literal. A binary one finds the lock of a stored program, whose text DM has read in UTF-8.
 async fn probe_lock(client: &mut Client<'_, impl Link>, name: &[u8], escapes: Escapes) -> Result<Option<Pin>, Error> {
-    let mut literals = Vec::from_iter(sql::client_string(name, escapes));
+    let mut literals = Vec::from_iter(quoting::client_literal(name, escapes));
     if literals.is_empty() && str::from_utf8(name).is_err() {
         return Ok(Some(Pin::Untracked(Untracked::Charset)));
     }
     if !name.is_ascii() {
-        literals.push(format!("X'{}'", hex::encode(name)).into_bytes());
+        literals.push(quoting::standard_binary(name).into_bytes());
     }
     for literal in literals {
         let groups = [[[&b"(IS_USED_LOCK("[..], &literal, b")=CONNECTION_ID())"].concat()]];

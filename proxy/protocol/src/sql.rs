@@ -1,43 +1,16 @@
-//! What the proxy reads from SQL text, and the literals that it writes. Text is bytes in the client's charset.
+//! What the proxy reads from SQL text. Text is bytes in the client's charset.
 
 mod footprint;
 mod lexer;
 mod programs;
 mod scanner;
 
+pub(crate) use dm_model::quoting::Escapes;
 pub(crate) use footprint::{Footprint, Trace};
-pub(crate) use lexer::{Escapes, Kind, Token, certain_tokens, tokens};
+pub(crate) use lexer::{Kind, Token, certain_tokens, tokens};
 pub use programs::Programs;
 pub use scanner::XaStep;
 pub(crate) use scanner::{Effects, MAX_NAME_BYTES, Scanner};
-
-pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
-    [b"`", &name.split(|byte| *byte == b'`').collect::<Vec<_>>().join(&b"``"[..])[..], b"`"].concat()
-}
-
-/// A literal that means the same with and without `NO_BACKSLASH_ESCAPES`.
-pub(crate) fn string(bytes: &[u8]) -> String {
-    match str::from_utf8(bytes) {
-        Ok(text) if !text.contains(['\\', '\0']) => format!("'{}'", text.replace('\'', "''")),
-        _ => format!("X'{}'", hex::encode(bytes)),
-    }
-}
-
-/// A literal in the client's charset, which the server converts as it converts the client's own. `None` if the literal
-/// would depend on which charset that is.
-pub(crate) fn client_string(bytes: &[u8], escapes: Escapes) -> Option<Vec<u8>> {
-    let mut literal = vec![b'\''];
-    for &byte in bytes {
-        let is_escape = byte == b'\\' && escapes == Escapes::On;
-        if is_escape && !literal.last().is_some_and(u8::is_ascii) {
-            return None;
-        }
-        literal.extend((is_escape || byte == b'\'').then_some(byte));
-        literal.push(byte);
-    }
-    literal.push(b'\'');
-    Some(literal)
-}
 
 /// A name for a message.
 pub(crate) fn printable(name: &[u8]) -> String {

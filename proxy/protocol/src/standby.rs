@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dm_model::quoting;
+
 use crate::link::Client;
 use crate::packet::code;
 use crate::prepared::Definition;
@@ -102,7 +104,7 @@ impl Standby {
         }
         let changed = changes(&self.user_variables, &state.user_variables, "NULL");
         let assignments =
-            changed.iter().map(|(name, value)| ([b"@", &sql::identifier(name)[..]].concat(), value.clone())).collect();
+            changed.iter().map(|(name, value)| ([b"@", &quoting::client_identifier(name)[..]].concat(), value.clone())).collect();
         self.assign(client, assignments, state).await?;
         self.user_variables.clone_from(&state.user_variables);
         if self.last_insert_id != state.last_insert_id {
@@ -118,7 +120,7 @@ impl Standby {
             if !state.statements.get(&id).is_some_and(|(current, _)| Arc::ptr_eq(current, &definition)) {
                 match &definition.name {
                     Some(name) => {
-                        client.run(code::QUERY, &[b"DEALLOCATE PREPARE ", &sql::identifier(name)[..]].concat()).await?
+                        client.run(code::QUERY, &[b"DEALLOCATE PREPARE ", &quoting::client_identifier(name)[..]].concat()).await?
                     }
                     None => client.run(code::CLOSE, &server_id.to_le_bytes()).await?,
                 };

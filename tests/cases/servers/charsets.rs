@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use anyhow::{Result, ensure};
-use dm_row::literal::{Dialect, charset::Charset, text::push_quoted};
+use dm_model::quoting::push_quoted;
+use dm_row::literal::{Dialect, charset::Charset};
 use dm_tests::{Pair, Server, ServerKind, ServerOptions, Version};
 use mysql_async::{Conn, prelude::Queryable};
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_model::quoting;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -211,7 +212,7 @@ fn fate(script: &Mutex<Script>, packet: &[u8]) -> Loss {
     let mut script = script.lock().expect("invariant: no holder panics");
     let has = |text: &[u8]| packet.windows(text.len()).any(|window| window == text);
     // The text of a DDL travels in hexadecimal.
-    let in_hex = || has(dm_mysql::text::binary(&script.text).trim_matches(['x', '\'']).as_bytes());
+    let in_hex = || has(quoting::binary(&script.text).trim_matches(['x', '\'']).as_bytes());
     if has(&script.text) || (!script.next.is_empty() && has(b";PREPARE ") && in_hex()) {
         script.next.pop_front().unwrap_or(Loss::Pass)
     } else {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use anyhow::{Context, Result};
-use dm_mysql::text::{literal, literal_or_null};
+use dm_model::quoting::{literal, literal_or_null};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

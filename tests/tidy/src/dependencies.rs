@@ -110,7 +110,7 @@ pub const LAWS: &[Law] = &[
             "dm-workload",
         ],
     ),
-    law("dm-proxy-protocol", Pure, &[]),
+    law("dm-proxy-protocol", Pure, &["dm-model"]),
     law("dm-proxy-sessions", Io, &["dm-proxy-gate", "dm-proxy-protocol"]),
     law("dm-traffic", Io, &["dm-config", "dm-cutover-machine", "dm-model"]),
     law("dm-migration", Pure, &["dm-model", "dm-rules", "dm-config"]),

@@ -12,12 +12,8 @@ use std::{
 
 use dm_copy_plan::revision::SameTable;
 use dm_feed::Source;
-use dm_model::{Flavor, TableName};
-use dm_mysql::{
-    Connector, SelectedSchemas,
-    schema::{TableEntry, innodb_name},
-    text::literal,
-};
+use dm_model::{Flavor, TableName, quoting::literal};
+use dm_mysql::{Connector, SelectedSchemas, schema::{TableEntry, innodb_name}};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::Mutex;
 use tracing::debug;

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::Existence;
-use dm_model::{TableName, name::quote_identifier};
-use dm_mysql::text::literal;
+use dm_model::{TableName, quoting::{literal, quote_identifier}};
 use dm_rules::{
     other_sources::SourceRules,
     reachability::Reachability,

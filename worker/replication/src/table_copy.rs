@@ -16,11 +16,8 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::table::Table;
-use dm_model::{TableName, name::quote_identifier};
-use dm_row::{
-    literal::text::push_quoted,
-    mapping::{Mapping, Spec},
-};
+use dm_model::{TableName, quoting::{push_quoted, quote_identifier}};
+use dm_row::mapping::{Mapping, Spec};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use dm_ddl::{ParseContext, statement::Body, table::Table};
 use dm_feed::charsets;
 use dm_fence::SequenceNumber;
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_store::fence::{SqlWrite, table_def, table_def::TableDefRow};
 
 use crate::ownership::Ownership;

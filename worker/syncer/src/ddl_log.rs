@@ -9,7 +9,7 @@ use std::{collections::{BTreeMap, BTreeSet}, time::Instant};
 
 use dm_fence::SequenceNumber;
 use dm_insight::timeline::ReplicatedDdl;
-use dm_model::{BinlogPosition, TableName, name::quote_identifier};
+use dm_model::{BinlogPosition, TableName, quoting::quote_identifier};
 use dm_subtask::{log_field, status::recent_ddls::RecentDdls};
 use parking_lot::Mutex;
 use tracing::{info, warn};

@@ -11,7 +11,7 @@ use dm_ddl::{
     SqlMode,
     table::{Column, DataType, Generated, Index, IndexKind, IndexOn, IndexPart, Table, parse_create},
 };
-use dm_model::TableName;
+use dm_model::{TableName, quoting::definition_literal};
 use serde_json::{Value, json};
 
 /// A key that we add and DM ignores. It shows whether a stored table definition is still the current one.
@@ -74,7 +74,7 @@ fn parse_column(column: &Value) -> Option<Column> {
     let default = column["default"].as_str().filter(|_| column["default_bit"].is_null()).map(|text| match &now {
         Some(now) if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => now.clone(),
         _ if column["default_is_expr"] == true => format!("({text})"),
-        _ => format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''")),
+        _ => definition_literal(text),
     });
     let stored = column["generated_stored"] == true;
     Some(Column {

@@ -8,7 +8,8 @@
 //! sent.
 
 use dm_fence::{DdlJob, JobState};
-use dm_mysql::{Error, Result, error_number, text::literal};
+use dm_model::quoting::literal;
+use dm_mysql::{Error, Result, error_number};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 const DOING: &str = "read the DDL jobs of TiDB";

@@ -28,8 +28,8 @@ use std::sync::{Arc, atomic::{AtomicUsize, Ordering}};
 pub use applier::{Applier, SqlWrite, TimedPart, ddl_waiting::DdlWaiting, open, resolve_commit};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl, activity};
 use dm_fence::Acknowledged;
-use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
-use dm_mysql::{Connector, Purpose, text};
+use dm_model::{ClusterId, Epoch, Flavor, SubtaskId, quoting};
+use dm_mysql::{Connector, Purpose};
 use parking_lot::{Mutex, MutexGuard};
 pub use outcome::ApplierOutcome;
 pub use records::{
@@ -122,20 +122,20 @@ impl FenceTarget {
 
     /// A meta table, quoted.
     pub(crate) fn table(&self, table: &str) -> String {
-        format!("{}.`{table}`", dm_model::name::quote_identifier(&self.meta_schema))
+        format!("{}.`{table}`", quoting::quote_identifier(&self.meta_schema))
     }
 
     /// The condition that picks the subtask's rows.
     pub(crate) fn condition(&self) -> String {
         format!(
             "task = {} AND source = {}",
-            text::literal(self.subtask.task.as_str()),
-            text::literal(self.subtask.source.as_str())
+            quoting::literal(self.subtask.task.as_str()),
+            quoting::literal(self.subtask.source.as_str())
         )
     }
 
     /// The first two values of a row to insert.
     pub(crate) fn key(&self) -> String {
-        format!("{}, {}", text::literal(self.subtask.task.as_str()), text::literal(self.subtask.source.as_str()))
+        format!("{}, {}", quoting::literal(self.subtask.task.as_str()), quoting::literal(self.subtask.source.as_str()))
     }
 }

@@ -7,11 +7,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
-use dm_model::{TableName, name::quote_identifier};
-use dm_mysql::{
-    Connector, Error, Purpose, Result, error_number, inspector::Inspector, packet, query::typed,
-    session_setup::WRITING_SQL_MODE, text::literal,
-};
+use dm_model::{TableName, quoting::{literal, quote_identifier}};
+use dm_mysql::{Connector, Error, Purpose, Result, error_number, inspector::Inspector, packet, query::typed, session_setup::WRITING_SQL_MODE};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::Instant;
 

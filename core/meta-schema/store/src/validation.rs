@@ -12,12 +12,8 @@ mod results;
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, task::ValidationMode};
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName, name::quote_identifier};
-use dm_mysql::{
-    Connector, Error, Purpose, Result, error_number,
-    query::typed,
-    text::{literal, literal_or_null},
-};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName, quoting::{literal, literal_or_null, quote_identifier}};
+use dm_mysql::{Connector, Error, Purpose, Result, error_number, query::typed};
 use dm_validation::record::{Budget, Mode, Settings, Status, TableStatus};
 use mysql_async::{
     Conn,

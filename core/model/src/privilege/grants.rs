@@ -12,10 +12,7 @@ use super::{
     Duty, Need, Platform, Scope,
     line::{GRANT_OPTION, Grant, Level, Line},
 };
-use crate::{
-    Product, TableName,
-    name::{matches_pattern, unescape_pattern},
-};
+use crate::{Product, TableName, name::matches_pattern, quoting::{account_literal, unescape_pattern}};
 
 /// The privileges of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,12 +50,11 @@ impl Grants {
     /// `current_user` is the value of `CURRENT_USER()`, and `lines` are those of SHOW GRANTS.
     pub fn parse(platform: Platform, current_user: &str, lines: &[impl AsRef<str>]) -> Self {
         let (user, host) = current_user.rsplit_once('@').unwrap_or((current_user, "%"));
-        let quote = |name: &str| format!("'{}'", name.replace('\\', r"\\").replace('\'', "''"));
         let held = lines.iter().filter_map(|line| match Line::parse(line.as_ref()) {
             Line::Privileges(grant) => Some(grant),
             Line::Roles(_) | Line::DefaultRole | Line::Other => None,
         });
-        let account = format!("{}@{}", quote(user), quote(host));
+        let account = account_literal(user, host);
         let has_merged_roles = platform.product != Product::MariaDb
             && lines.iter().any(|line| matches!(Line::parse(line.as_ref()), Line::Roles(_)));
         Self { platform, account, held: held.collect(), has_literal_names: false, has_merged_roles }

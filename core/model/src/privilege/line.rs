@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::{TableName, name::quote_identifier};
+use crate::{TableName, quoting::quote_identifier};
 
 /// The name that stands for every privilege of a level.
 pub const ALL: &str = "ALL PRIVILEGES";

@@ -21,10 +21,7 @@ use super::{
     grants::{Holder, example_of},
     line::{ALL, Grant, Level, Privilege},
 };
-use crate::{
-    TableName,
-    name::{escape_pattern, quote_identifier},
-};
+use crate::{TableName, quoting::{escape_pattern, quote_identifier}};
 
 /// The databases on which DM performs its duties.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

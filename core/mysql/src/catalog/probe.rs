@@ -2,10 +2,10 @@
 //! WHERE condition given by the user is valid on the server.
 
 use dm_ddl::Condition;
-use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb};
+use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb, quoting::literal};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, error_number, text::literal};
+use crate::{Error, Result, ServerFacts, error_number};
 
 /// The server has no such binlog file, or no event at the offset.
 const WRONG_OFFSET: u16 = 1220;

@@ -3,11 +3,11 @@
 //! Statements whose names differ between versions are chosen by version, with a fallback after a syntax error. System
 //! schemas are never listed.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, gtid::mariadb, name::quote_identifier};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, gtid::mariadb, quoting::{self, quote_identifier}};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, Result, ServerFacts, pipeline, text};
+use crate::{Error, Result, ServerFacts, pipeline};
 
 /// Schemas that belong to the server.
 pub const SYSTEM_SCHEMAS: [&str; 8] = [
@@ -82,7 +82,7 @@ pub async fn table_names(conn: &mut Conn) -> Result<Vec<TableEntry>> {
 /// The query fails.
 pub async fn names_in(conn: &mut Conn, schema: &str) -> Result<Vec<String>> {
     let sql =
-        format!("SELECT table_name FROM information_schema.tables WHERE table_schema = {}", text::literal(schema));
+        format!("SELECT table_name FROM information_schema.tables WHERE table_schema = {}", quoting::literal(schema));
     conn.query(sql).await.map_err(Error::query("list tables"))
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -
     match schema {
         Some(schema) => {
             sql.push_str(" WHERE table_schema = ");
-            sql.push_str(&text::literal(schema));
+            sql.push_str(&quoting::literal(schema));
         }
         // Otherwise the server opens every view of `sys`, which is slow and once crashed a MariaDB.
         None => sql.push_str(" WHERE table_schema NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"),
@@ -163,8 +163,8 @@ async fn first_rows(
 pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
     let sql = format!(
         "SELECT table_type FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-        text::literal(&name.schema),
-        text::literal(&name.table)
+        quoting::literal(&name.schema),
+        quoting::literal(&name.table)
     );
     let kind: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::query("read a table's type"))?;
     Ok(kind.flatten().is_some_and(|kind| kind == "VIEW"))
@@ -199,8 +199,8 @@ pub async fn table_ids(conn: &mut Conn, facts: &ServerFacts, target: &TableName)
             "SELECT '', CAST(tidb_table_id AS CHAR) FROM information_schema.tables WHERE table_schema = {0} AND table_name = {1} \
              UNION ALL SELECT partition_name, CAST(tidb_partition_id AS CHAR) FROM information_schema.partitions \
              WHERE table_schema = {0} AND table_name = {1} AND partition_name IS NOT NULL ORDER BY 1, 2",
-            text::literal(&target.schema),
-            text::literal(&target.table)
+            quoting::literal(&target.schema),
+            quoting::literal(&target.table)
         )
     } else {
         let Some(name) = innodb_name(target) else { return Ok(None) };
@@ -212,7 +212,7 @@ pub async fn table_ids(conn: &mut Conn, facts: &ServerFacts, target: &TableName)
         format!(
             "SELECT name, CAST(table_id AS CHAR) FROM information_schema.{list} \
              WHERE SUBSTRING_INDEX(LOWER(name), '#p#', 1) = LOWER({}) ORDER BY name",
-            text::literal(&name)
+            quoting::literal(&name)
         )
     };
     match conn.query::<(String, String), _>(&sql).await {

@@ -4,7 +4,7 @@
 //! Its name has the time of its creation. If the dm-master process dies during a check, a later check drops what it has
 //! left.
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use mysql_async::{Conn, Row, ServerError, from_row_opt, prelude::Queryable};
 
 use super::schema;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use dm_model::TableName;
+use dm_model::{TableName, quoting};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::schema::{self, TableEntry};
-use crate::{Error, Result, text};
+use crate::{Error, Result};
 
 /// With more schemas than this, one query for the whole server saves round trips.
 const MAX_SEPARATE_QUERIES: usize = 32;
@@ -37,7 +37,7 @@ impl SelectedSchemas {
     /// The conditions on `column`, a schema name of `information_schema`, for one query each.
     pub fn conditions(&self, column: &str) -> Vec<String> {
         let condition = |scope: Option<&str>| match scope {
-            Some(name) => format!("{column} = {}", text::literal(name)),
+            Some(name) => format!("{column} = {}", quoting::literal(name)),
             None => format!("{column} NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"),
         };
         self.scopes().into_iter().map(condition).collect()

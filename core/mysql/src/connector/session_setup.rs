@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Product, text};
+use dm_model::quoting;
+
+use crate::Product;
 
 /// Seconds after which a target ends an idle applier. Appliers are pinged after a third of it, so it only affects a
 /// frozen or isolated owner.
@@ -109,7 +111,7 @@ pub(crate) fn statements(
             Purpose::SourceRead => "ALLOW_INVALID_DATES",
             Purpose::Check | Purpose::Replication => "",
         };
-        set("sql_mode", text::literal(sql_mode));
+        set("sql_mode", quoting::literal(sql_mode));
         set("autocommit", "1".to_owned());
     }
     if purpose == Purpose::Applier {
@@ -191,7 +193,7 @@ fn user_value(value: &str) -> String {
     let bare = value.parse::<i64>().is_ok()
         || value.parse::<f64>().is_ok_and(f64::is_finite)
         || ["on", "off", "true", "false", "default"].contains(&value.to_ascii_lowercase().as_str());
-    if bare { value.to_owned() } else { text::literal(value) }
+    if bare { value.to_owned() } else { quoting::literal(value) }
 }
 
 #[cfg(test)]

@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use dm_model::Location;
+use dm_model::{Location, quoting::literal};
 
 use super::{Inspector, limited};
-use crate::{
-    Result,
-    catalog::schema,
-    replica_status::{self, ReplicaLag},
-    text::literal,
-};
+use crate::{Result, catalog::schema, replica_status::{self, ReplicaLag}};
 
 impl Inspector {
     /// `None`: the server writes no binlog.

@@ -3,10 +3,10 @@
 
 use std::{fmt::Debug, time::Duration};
 
+use dm_model::quoting;
 use mysql_async::{Column, Conn, Row, Value, consts::ColumnType, prelude::Queryable};
 
 use super::packet;
-use crate::text;
 
 /// The number of the charset `binary`.
 const BINARY: u16 = 63;
@@ -45,7 +45,7 @@ fn literal(column: &Column, value: &Value) -> Option<Vec<u8>> {
     let is_time = matches!(kind, MYSQL_TYPE_DATE | MYSQL_TYPE_DATETIME | MYSQL_TYPE_TIME | MYSQL_TYPE_TIMESTAMP);
     Some(match str::from_utf8(bytes) {
         Ok(_) if kind.is_numeric_type() || kind == ColumnType::MYSQL_TYPE_YEAR => bytes.clone(),
-        Ok(value) if is_time || column.character_set() != BINARY => text::literal(value).into_bytes(),
-        Ok(_) | Err(_) => text::binary(bytes).into_bytes(),
+        Ok(value) if is_time || column.character_set() != BINARY => quoting::literal(value).into_bytes(),
+        Ok(_) | Err(_) => quoting::binary(bytes).into_bytes(),
     })
 }

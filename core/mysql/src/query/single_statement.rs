@@ -5,10 +5,8 @@
 //! fails, the statement fails: it is never sent as plain text instead.
 
 use dm_ddl::{ParseContext, StatementKind, lexer::lex};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::{binary, quote_identifier};
 use mysql_async::{Conn, prelude::Queryable};
-
-use crate::text::binary;
 
 const RELEASE: &str = "DEALLOCATE PREPARE dm_sql";
 

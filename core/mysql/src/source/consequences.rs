@@ -15,18 +15,10 @@ use dm_ddl::{
     effects::{self, Consequences, Effect, Operation},
     table::parse_create,
 };
-use dm_model::{
-    TableName,
-    privilege::{Databases, Duty},
-};
+use dm_model::{TableName, privilege::{Databases, Duty}, quoting::literal};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{
-    Error, Result,
-    catalog::{grants, schema},
-    facts,
-    text::literal,
-};
+use crate::{Error, Result, catalog::{grants, schema}, facts};
 
 /// What the server's current definitions add to `effect`. An object that does not exist adds nothing.
 ///

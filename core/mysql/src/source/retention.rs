@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Provider};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Provider, quoting::literal};
 use mysql_async::Conn;
 
-use crate::{Error, Result, catalog::schema, query::typed, text::literal};
+use crate::{Error, Result, catalog::schema, query::typed};
 
 const VARIABLES: [&str; 5] = [
     "binlog_expire_logs_seconds",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
 use dm_ddl::table::Table;
-use dm_model::{TableName, error::Coded, name::quote_identifier};
+use dm_model::{TableName, error::Coded, quoting::quote_identifier};
 use dm_projection::{Error, IgnoredColumns, Projection};
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Conversions between names, the patterns of a task file, and those of GRANT.
 
-use dm_model::name::escape_pattern;
+use dm_model::quoting::escape_pattern;
 
 /// The characters that have a meaning in a pattern.
 const SPECIAL: [char; 4] = ['*', '?', '[', '~'];

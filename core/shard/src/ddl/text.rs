@@ -14,8 +14,7 @@ use dm_ddl::index::Constraint;
 use dm_ddl::statement::{Body, TableRole};
 use dm_ddl::table::{Index, plain_words};
 use dm_ddl::{ParseContext, Piece, SqlMode, pieces};
-use dm_model::name::quote_identifier;
-use dm_model::{Flavor, TableName};
+use dm_model::{Flavor, TableName, quoting::quote_identifier};
 
 use crate::element::ElementKey;
 

@@ -13,8 +13,7 @@ pub(crate) mod time_zone_use;
 
 use std::{collections::BTreeSet, ops::Range};
 
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::quote_identifier};
 
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds};

@@ -12,7 +12,7 @@ use dm_ddl::{
     statement::Body,
     table::{Index, IndexKind, Table, print},
 };
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use crate::Projection;
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::quote_identifier};
 use sqlparser::ast::{
     Ident, ObjectName, Query, Select, Statement, TableAlias, TableFactor, TableObject, Visit, Visitor,
 };

@@ -5,7 +5,7 @@
 
 use dm_ddl::lexer::{TokenKind, lex, unquote_name};
 use dm_ddl::{ParseContext, SqlMode};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::{quote_identifier, verbatim_literal};
 
 use crate::reason::Reason;
 
@@ -146,5 +146,5 @@ fn single_quoted(raw: &str, sql_mode: SqlMode) -> Result<String, Reason> {
     if value.split('\'').any(|part| part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1) {
         return Err(Reason::Syntax);
     }
-    Ok(format!("{prefix}'{}'", value.replace('\'', "''")))
+    Ok(format!("{prefix}{}", verbatim_literal(&value)))
 }

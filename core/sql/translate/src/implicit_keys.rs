@@ -10,7 +10,7 @@
 mod foreign_keys;
 
 use dm_ddl::table::{AddedForeignKey, Index, KeyChanges, Table, print};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use crate::index::spare_name;
 

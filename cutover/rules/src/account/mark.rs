@@ -4,7 +4,7 @@
 //! of that database is `dm:TASK`, with a digest for the task. If the password had to be set anew, the fingerprints of the
 //! hashes that stand for the same password follow: the source's, and the target's once DM has read it.
 
-use dm_model::{name::quote_identifier, privilege::line::Level};
+use dm_model::{privilege::line::Level, quoting::quote_identifier};
 use sha2::{Digest, Sha256};
 
 use super::Account;

@@ -5,14 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{
-    TableName,
-    name::unescape_pattern,
-    privilege::{
-        Grants,
-        line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege},
-    },
-};
+use dm_model::{TableName, privilege::{Grants, line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege}}, quoting::unescape_pattern};
 
 use super::{Account, Catalog, mark::Mark};
 use crate::routes::Routes;

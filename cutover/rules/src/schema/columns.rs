@@ -1,7 +1,7 @@
 //! Compares the columns of a source table and a target table.
 
 use dm_ddl::table::{Column, DataType, DefaultValue, print};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{SchemaDifference, Shard, ShownTable, lacks_column};
 use crate::tokens::Dialects;

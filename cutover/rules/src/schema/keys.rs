@@ -2,7 +2,7 @@
 //! not by their names.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{SchemaDifference, Shard, ShownTable, shown::Check};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use dm_cutover_rules::account::{Account, Catalog};
-use dm_model::{Product, name::quote_identifier};
-use dm_mysql::{Result, inspector::Inspector, text::literal};
+use dm_model::{Product, quoting::{literal, quote_identifier}};
+use dm_mysql::{Result, inspector::Inspector};
 
 /// The errors for a row of `mysql.user` that the server ignores, as it does a host name under `skip_name_resolve`.
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];

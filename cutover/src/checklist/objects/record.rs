@@ -10,12 +10,8 @@ use dm_cutover_rules::{
     },
     rollback_plan::reverse_name,
 };
-use dm_model::{TableName, name::quote_identifier};
-use dm_mysql::{
-    Result,
-    inspector::Inspector,
-    text::{literal, literal_or_null},
-};
+use dm_model::{TableName, quoting::{literal, literal_or_null, quote_identifier}};
+use dm_mysql::{Result, inspector::Inspector};
 use dm_store::fence::synced_object;
 
 use crate::{Migration, checklist::definitions::unless_denied};

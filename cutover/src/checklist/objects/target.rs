@@ -4,12 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::checklist::Finding;
 use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
-use dm_model::{
-    Product, TableName,
-    human::{short_list, short_list_of_clauses},
-    name::quote_identifier,
-    privilege::Missing,
-};
+use dm_model::{Product, TableName, human::{short_list, short_list_of_clauses}, privilege::Missing, quoting::account_identifier};
 use dm_mysql::inspector::Inspector;
 
 use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
@@ -138,7 +133,7 @@ pub(super) async fn granted_routines(target: &mut Inspector) -> Result<BTreeSet<
     let own = current_user(target).await?;
     let rows = target.query("SELECT user, host, db, routine_name FROM mysql.procs_priv").await;
     let mut rows: Vec<(String, String, String, String)> = definitions::unless_denied(rows)?.unwrap_or_default();
-    rows.retain(|(user, host, ..)| format!("{}@{}", quote_identifier(user), quote_identifier(host)) != own);
+    rows.retain(|(user, host, ..)| account_identifier(user, host) != own);
     Ok(rows
         .into_iter()
         .map(|(.., database, name)| TableName::new(database.to_lowercase(), name.to_lowercase()))

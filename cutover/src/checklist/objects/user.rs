@@ -1,11 +1,7 @@
 //! DM's account in a server whose views and stored programs it reads or creates: the duties that each object involves.
 
 use dm_cutover_rules::object::{Creation, Kind};
-use dm_model::{
-    TableName,
-    name::quote_identifier,
-    privilege::{Databases, Duty, Grants, Missing},
-};
+use dm_model::{TableName, privilege::{Databases, Duty, Grants, Missing}, quoting::account_identifier};
 use dm_mysql::{Result, inspector::Inspector};
 
 use crate::checklist::definitions::{account_names, unless_denied};
@@ -26,7 +22,7 @@ pub(super) struct User {
 pub(crate) async fn current_user(server: &mut Inspector) -> Result<String> {
     let name = server.query::<String>("SELECT CURRENT_USER()").await?.concat();
     let (user, host) = name.rsplit_once('@').unwrap_or((&name, "%"));
-    Ok(format!("{}@{}", quote_identifier(user), quote_identifier(host)))
+    Ok(account_identifier(user, host))
 }
 
 impl User {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_cutover_rules::writes::Scope as _;
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_proto::proxy::ClientSession;
 use dm_rules::block_allow::is_system_schema;
 

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dm_model::quoting;
+
 use super::{IdleTransactions, Phase, SessionTracker};
 use crate::link::Client;
 use crate::packet::code;
 use crate::request::HEAD_BYTES;
 use crate::settings::Settings;
 use crate::snapshot::{self, State, setting, word};
-use crate::sql::{self, Footprint, Trace};
+use crate::sql::{Footprint, Trace};
 use crate::{Dialect, Error, Link, Pin, Programs, Snapshot, Untracked, Violation};
 
 /// Names of temporary tables and locks that may accumulate. Each costs a query in a capture.
@@ -63,7 +65,7 @@ impl SessionTracker {
         if footprint.has(&Trace::Role) && self.dialect != Dialect::MySql5 {
             let [current] = client.values(["CURRENT_ROLE()"]).await?;
             // MySQL returns a quoted list, MariaDB one name.
-            let quote = |name: Vec<u8>| if self.dialect == Dialect::MariaDb { sql::identifier(&name) } else { name };
+            let quote = |name: Vec<u8>| if self.dialect == Dialect::MariaDb { quoting::client_identifier(&name) } else { name };
             role = Some(current.bytes.map_or(b"NONE".to_vec(), quote));
         }
         let mut statements = BTreeMap::new();

@@ -2,13 +2,7 @@
 
 use std::ops::Range;
 
-/// Whether a backslash escapes the next character of a string.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Escapes {
-    #[default]
-    On,
-    Off,
-}
+use dm_model::quoting::Escapes;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Kind {

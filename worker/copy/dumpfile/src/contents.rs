@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_ddl::table::{Column, DataType, SchemaDefaults, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_row::literal::charset::name_of;
 use jiff::Timestamp;
 

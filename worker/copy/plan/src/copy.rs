@@ -11,11 +11,8 @@
 use std::sync::Arc;
 
 use dm_ddl::{Condition, table::Table};
-use dm_model::name::quote_identifier;
-use dm_row::{
-    literal::{text::push_binary, write_to},
-    mapping::{Mapping, Spec, ValueOrigin},
-};
+use dm_model::quoting::{push_binary, quote_identifier};
+use dm_row::{literal::write_to, mapping::{Mapping, Spec, ValueOrigin}};
 
 use super::{
     Chunk, ChunkKey, Error,

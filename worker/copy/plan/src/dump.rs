@@ -7,8 +7,8 @@ use dm_ddl::{
     Condition,
     table::{Column, DataType, Table},
 };
-use dm_model::{TableName, name::quote_identifier};
-use dm_row::literal::{Dialect, text::push_hex};
+use dm_model::{TableName, quoting::{push_dump_literal, push_hex, quote_identifier}};
+use dm_row::literal::Dialect;
 
 use super::{
     Chunk, ChunkKey, Error,
@@ -89,7 +89,7 @@ impl TableDump {
                 (_, None) => out.extend_from_slice(b"NULL"),
                 (TextKind::Number | TextKind::Enum | TextKind::Set, Some(digits)) => write_number(digits, out)?,
                 (TextKind::Text, Some([RAW_MARK, raw @ ..])) => push_hex(out, raw, 0),
-                (TextKind::Text | TextKind::Quoted, Some(text)) => push_string(text, out),
+                (TextKind::Text | TextKind::Quoted, Some(text)) => push_dump_literal(out, text),
                 (TextKind::Bit | TextKind::Binary { .. } | TextKind::Vector, Some(bytes)) => push_hex(out, bytes, 0),
             }
         }
@@ -110,20 +110,4 @@ fn kind_of(column: &Column, table: &Table) -> TextKind {
         DataType::Enum { members } | DataType::Set { members } if members.iter().all(is_clear) => TextKind::Text,
         _ => TextKind::of(column, table, Dialect::MySql),
     }
-}
-
-fn push_string(text: &[u8], out: &mut Vec<u8>) {
-    out.reserve(text.len() + 2);
-    out.push(b'\'');
-    for &byte in text {
-        match byte {
-            0 => out.extend_from_slice(b"\\0"),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            0x1A => out.extend_from_slice(b"\\Z"),
-            b'\'' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
-            _ => out.push(byte),
-        }
-    }
-    out.push(b'\'');
 }

@@ -8,7 +8,7 @@ use dm_ddl::{
     Condition,
     table::{Index, Table},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_row::mapping::index_columns;
 
 /// What happens to a batch that the target has refused for a duplicate key.

@@ -3,7 +3,7 @@
 //! A new table has one region, so one store would receive the rows of all chunks.
 
 use dm_ddl::table::{AutoIncrement, IndexKind, IndexOn, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::{binary, quote_identifier}};
 
 use super::{ChunkKey, bound::Bound};
 
@@ -42,8 +42,7 @@ impl Regions {
                 return Some(Part::OfBound(at));
             }
             let (_, value) = extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name))?;
-            let digits: Vec<String> = value.bytes().map(|byte| format!("{byte:02x}")).collect();
-            Some(Part::Constant(format!("x'{}'", digits.concat())))
+            Some(Part::Constant(binary(value.as_bytes())))
         };
         let parts = index.parts.iter().map(|index_part| part(&index_part.on)).collect::<Option<_>>()?;
         // A definition does not show whether its primary key is clustered. If it is, TiDB refuses the first form.

@@ -11,7 +11,7 @@ use dm_ddl::{
     statement::Body,
     table::{Index, IndexKind, IndexOn, Table, parse_create},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_row::mapping::index_columns;
 
 /// The non-unique B-tree indexes of a target table that an ALTER can drop and append without changing their order.

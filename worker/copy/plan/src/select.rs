@@ -7,7 +7,7 @@ mod condition;
 mod pruning;
 
 use dm_ddl::{Condition, table::Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_row::literal::write_to;
 
 use super::{Chunk, ChunkKey, Order, text_protocol::key_list};

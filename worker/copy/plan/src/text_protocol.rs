@@ -8,15 +8,8 @@
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
-use dm_model::name::quote_identifier;
-use dm_row::{
-    change::LiteralRow,
-    literal::{
-        Dialect, LiteralPlan,
-        charset::{Charset, name_of},
-        text::{push_hex, push_quoted},
-    },
-};
+use dm_model::quoting::{push_hex, push_quoted, quote_identifier};
+use dm_row::{change::LiteralRow, literal::{Dialect, LiteralPlan, charset::{Charset, name_of}}};
 
 use super::{ChunkKey, Error, bound::Bound};
 

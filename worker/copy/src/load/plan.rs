@@ -14,7 +14,7 @@ use dm_copy_plan::{
 use dm_dump::reader::{Dump, Inspection};
 use dm_dumpfile::{Contents, Limits, Segment};
 use dm_fence::{ChunkRow, Existence};
-use dm_model::{TableName, dump::Start, name::quote_identifier};
+use dm_model::{TableName, dump::Start, quoting::quote_identifier};
 use dm_mysql::Product;
 use dm_original_checkpoint::replay::Replay;
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use dm_copy_plan::ledger::ChunkJob;
 use dm_feed::read_view;
 use dm_fence::{ChunkRow, Restart};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_mysql::error_number;
 use dm_store::fence::chunk;
 use dm_subtask::{

@@ -11,7 +11,7 @@ use dm_ddl::{
     statement::Body,
     table::{Column, Table},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_subtask::ownership::Ownership;
 use mysql_async::Conn;
 use tracing::info;

@@ -9,19 +9,15 @@
 pub mod charset;
 mod member_names;
 pub mod plain;
-pub mod text;
 mod timestamp_range;
 
 use std::io::Write as _;
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
+use dm_model::quoting::{push_binary, push_hex, push_quoted};
 
-use self::{
-    charset::Charset,
-    text::{push_binary, push_hex, push_quoted},
-    timestamp_range::TimestampRange,
-};
+use self::{charset::Charset, timestamp_range::TimestampRange};
 
 /// The target's SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

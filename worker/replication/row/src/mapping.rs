@@ -17,24 +17,14 @@ use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use dm_binlog::Value;
 use dm_ddl::table::DataType;
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::{push_quoted, quote_identifier}};
 
 pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
 pub(crate) use self::non_strict::from_verb;
 pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
-use crate::{
-    agreement::Agreement,
-    keys::RowKeys,
-    keys::collation::{fold_of, push_folded},
-    literal::{
-        Dialect, LiteralPlan,
-        charset::{Charset, CharsetName},
-        text::push_quoted,
-    },
-    literal_row::{Edit, Identity, LiteralRow, RowKey},
-};
+use crate::{agreement::Agreement, keys::RowKeys, keys::collation::{fold_of, push_folded}, literal::{Dialect, LiteralPlan, charset::{Charset, CharsetName}}, literal_row::{Edit, Identity, LiteralRow, RowKey}};
 
 /// A column that is written.
 #[derive(Debug, Clone)]

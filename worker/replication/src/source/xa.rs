@@ -13,7 +13,7 @@ use std::{
 };
 
 use dm_binlog::{EventType, Header};
-use dm_model::{BinlogPosition, TableName};
+use dm_model::{BinlogPosition, TableName, quoting::standard_binary};
 
 /// The name of an XA transaction, as servers write it into the binlog: `X'6162',X'63',1`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,8 +21,7 @@ pub struct Xid(String);
 
 impl Xid {
     pub fn new(gtrid: &[u8], bqual: &[u8], format_id: u64) -> Self {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        Self(format!("X'{}',X'{}',{format_id}", hex(gtrid), hex(bqual)))
+        Self(format!("{},{},{format_id}", standard_binary(gtrid), standard_binary(bqual)))
     }
 
     /// Restores an XID from its stored text.

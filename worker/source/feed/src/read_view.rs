@@ -18,10 +18,7 @@ mod write_pause;
 use std::time::Duration;
 
 use dm_config::task::extra_args::SnapshotConsistency;
-use dm_model::{
-    BinlogPosition, Flavor, GtidSet, Location, TableName,
-    error::{Chain, Retry},
-};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, error::{Chain, Retry}, quoting};
 use dm_mysql::{Connector, ServerFacts, schema, xa};
 use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
@@ -257,7 +254,7 @@ async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Er
         }
         let (Some(first), Some(conn)) = (positions.first().cloned(), readers.first_mut()) else { return Ok(None) };
         if positions.iter().all(|position| *position == first) {
-            let sql = format!("SELECT BINLOG_GTID_POS({}, {})", dm_mysql::text::literal(&first.file), first.offset);
+            let sql = format!("SELECT BINLOG_GTID_POS({}, {})", quoting::literal(&first.file), first.offset);
             let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::Read)?;
             let Some(text) = text.flatten() else { return Ok(None) };
             let Ok(set) = GtidSet::parse(Flavor::MariaDb, &text) else { return Ok(None) };

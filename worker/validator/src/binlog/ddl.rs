@@ -7,7 +7,7 @@ use dm_ddl::{
     ParseContext, SqlMode, StatementKind, parse_from_source,
     statement::{Body, TableRole},
 };
-use dm_model::TableName;
+use dm_model::{TableName, quoting::escape_identifier};
 
 use crate::catalog::{Catalog, fold};
 
@@ -88,7 +88,7 @@ impl Ddl {
 
 fn has_word(lower: &str, name: &str) -> bool {
     let is_in_word = |it: char| it.is_alphanumeric() || it == '_';
-    let word = name.to_lowercase().replace('`', "``");
+    let word = escape_identifier(&name.to_lowercase());
     lower
         .match_indices(&word)
         .any(|(at, it)| !lower[..at].ends_with(is_in_word) && !lower[at + it.len()..].starts_with(is_in_word))

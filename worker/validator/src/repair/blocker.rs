@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{SubtaskId, error::Chain, name::quote_identifier};
+use dm_model::{SubtaskId, error::Chain, quoting::quote_identifier};
 use dm_row::{
     change::RowChange,
     mapping::index_columns,

@@ -23,8 +23,8 @@ use dm_fence::{
     DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
     as_row_step, classify_sent,
 };
-use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
-use dm_mysql::{Error, error_number, text::literal};
+use dm_model::{BinlogPosition, Pauses, TableName, quoting::{literal, quote_identifier}};
+use dm_mysql::{Error, error_number};
 use mysql_async::prelude::Queryable;
 
 use self::activity::Activity;

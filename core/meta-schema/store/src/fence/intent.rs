@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamId};
-use dm_model::{BinlogPosition, Epoch, TableName};
-use dm_mysql::{
-    Error, Product, Result,
-    text::{literal, literal_or_null},
-};
+use dm_model::{BinlogPosition, Epoch, TableName, quoting::{literal, literal_or_null}};
+use dm_mysql::{Error, Product, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, row_step, tables, tidb_server::THIS_SERVER};

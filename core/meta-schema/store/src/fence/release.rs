@@ -3,8 +3,8 @@
 //! The task's last progress row must stay: without it, a frozen worker could take the target over as its first owner.
 //! So the row is assigned to no cluster, which every worker refuses, until a master adopts it.
 
-use dm_model::ClusterId;
-use dm_mysql::{Error, Result, catalog::schema, text::literal};
+use dm_model::{ClusterId, quoting::literal};
+use dm_mysql::{Error, Result, catalog::schema};
 use mysql_async::prelude::Queryable;
 
 use super::{FenceTarget, tables::PROGRESS};

@@ -5,11 +5,8 @@
 use dm_fence::{
     CommittedAbove, Consistency, FenceUpdate, ProgressColumns, ProgressRow, SequenceNumber, Slicing, StreamId,
 };
-use dm_model::{BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, UnixMillis};
-use dm_mysql::{
-    Error, Result,
-    text::{binary, literal, literal_or_null},
-};
+use dm_model::{BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, UnixMillis, quoting::{binary, literal, literal_or_null}};
+use dm_mysql::{Error, Result};
 use mysql_async::{
     Conn, Row,
     prelude::{FromValue, Queryable},

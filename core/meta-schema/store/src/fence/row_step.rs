@@ -7,7 +7,8 @@
 //! An example is the DELETE that replaces a shard's TRUNCATE.
 
 use dm_fence::Intent;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::quoting::literal;
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{FenceTarget, session::cluster_prefix, tables};

@@ -11,8 +11,8 @@
 use std::time::Duration;
 
 use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, as_row_step, classify_jobs};
-use dm_model::TableName;
-use dm_mysql::{Error, Result, ServerFacts, catalog::schema, error_number, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result, ServerFacts, catalog::schema, error_number};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{

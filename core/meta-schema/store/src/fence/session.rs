@@ -7,13 +7,8 @@
 use std::time::Duration;
 
 use dm_fence::{RegisteredSession, ServerRun, StreamId};
-use dm_model::Epoch;
-use dm_mysql::{
-    Error, Result, ServerFacts,
-    connector::{session_setup::APPLIER_WAIT_TIMEOUT, set_if_known},
-    error_number,
-    text::{literal, literal_or_null},
-};
+use dm_model::{Epoch, quoting::{literal, literal_or_null}};
+use dm_mysql::{Error, Result, ServerFacts, connector::{session_setup::APPLIER_WAIT_TIMEOUT, set_if_known}, error_number};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, tables};

@@ -4,6 +4,7 @@
 //! Every row belongs to a subtask, identified by `task` and `source`. Creation is idempotent, and several workers may
 //! run it at the same time.
 
+use dm_model::quoting;
 use dm_mysql::{Error, Result, catalog::schema, error_number, pipeline};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -191,7 +192,7 @@ const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT 
 ///
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
-    let schema = dm_model::name::quote_identifier(meta_schema);
+    let schema = quoting::quote_identifier(meta_schema);
     // A listing of the schema grows with the number of tasks, because each has a table with its trailing copy there.
     let probe = COLUMNS.map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE")).join(" UNION ALL ");
     let probed = conn.query_drop(probe).await;
@@ -209,7 +210,7 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
 }
 
 async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {
-    let schema = dm_model::name::quote_identifier(meta_schema);
+    let schema = quoting::quote_identifier(meta_schema);
     let present = schema::names_in(conn, meta_schema).await?;
     if present.is_empty() {
         let sql = format!("CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use dm_fence::Intent;
-use dm_mysql::{Error, Purpose, Result, text::literal};
+use dm_model::quoting::literal;
+use dm_mysql::{Error, Purpose, Result};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{FenceTarget, tables};

@@ -5,8 +5,8 @@
 //! binlog position to resume from, and one row per table with its definition. The *exit* position is the one up to
 //! which DM may have written changes. This tool also writes these rows; `LastWriter` says who did so last.
 
-use dm_model::{BinlogPosition, Location, TableName};
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{BinlogPosition, Location, TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use dm_original_checkpoint::stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, TablePoint};
 use mysql_async::{Conn, Row, prelude::Queryable};
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{IntentState, Resume, StreamId};
-use dm_model::{Location, TableName};
-use dm_mysql::{Error, Result, pipeline, text::literal};
+use dm_model::{Location, TableName, quoting::literal};
+use dm_mysql::{Error, Result, pipeline};
 use dm_original_checkpoint::{
     stored::LastWriter,
     table_info::{self, DIGEST},

@@ -1,7 +1,7 @@
 //! Reads stored differences and changes their state.
 
-use dm_model::{TableName, UnixMillis};
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, UnixMillis, quoting::literal};
+use dm_mysql::{Error, Result};
 use dm_runtime::clock;
 use dm_validation::record::{DifferenceCounts, DifferenceState, StoredDifference};
 

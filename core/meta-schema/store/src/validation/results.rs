@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use dm_model::{Epoch, TableName};
-use dm_mysql::{Result, text::literal};
+use dm_model::{Epoch, TableName, quoting::literal};
+use dm_mysql::Result;
 use dm_validation::record::{Difference, DifferenceState, Status, TableStatus};
 use sha2::{Digest, Sha256};
 

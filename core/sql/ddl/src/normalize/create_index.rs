@@ -1,7 +1,7 @@
 //! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form. `CREATE INDEX i ON t (c)` becomes
 //! `ALTER TABLE t ADD INDEX i (c)`.
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 
 use crate::piece::{Piece, editor::Editor};
 use crate::syntax::statement::Body;

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use dm_model::{Flavor, name::quote_identifier};
+use dm_model::{Flavor, quoting::quote_identifier};
 
 use crate::error::Error;
 use crate::piece::Piece;

@@ -4,7 +4,7 @@
 //! part of them. So MyISAM, Aria, MEMORY and similar engines become InnoDB, and options that only they have are
 //! removed. Engines that do not store the rows themselves have no substitute, and are only detected here.
 
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use crate::syntax::lexer::{Span, Token, TokenKind, is_plain_word};
 use crate::syntax::parser::TokenizedText;

@@ -5,8 +5,7 @@
 
 use std::ops::Range;
 
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::quote_identifier};
 
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds_of_clauses};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::{self, quote_identifier}};
 
 use super::lexer::{ParseContext, TokenKind, lex, unquote_text, without_comments};
 
@@ -36,9 +36,8 @@ impl Condition {
                 TokenKind::Word if raw.eq_ignore_ascii_case("INTO") => return Err(ONE),
                 TokenKind::Text if raw.contains(';') => {
                     let introducer = if previous.starts_with('_') { "" } else { " _utf8mb4" };
-                    sql.extend([&text[copied..token.span.start], introducer, " x'"]);
-                    sql.extend(unquote_text(raw, context.sql_mode).bytes().map(|byte| format!("{byte:02x}")));
-                    sql.push('\'');
+                    sql.extend([&text[copied..token.span.start], introducer, " "]);
+                    sql.push_str(&quoting::binary(unquote_text(raw, context.sql_mode).as_bytes()));
                     copied = token.span.end;
                 }
                 TokenKind::Symbol(_)

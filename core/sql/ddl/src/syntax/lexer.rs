@@ -2,7 +2,7 @@
 //! comments are read, plain comments are skipped. The only errors are strings, quoted names and comments that do not
 //! end. It never panics and does not interpret tokens.
 
-use dm_model::Flavor;
+use dm_model::{Flavor, quoting::{quote_identifier, verbatim_literal}};
 
 use crate::error::Error;
 use crate::syntax::sql_mode::SqlMode;
@@ -436,7 +436,7 @@ pub fn unquote_name(raw: &str) -> String {
 /// at the same place with and without NO_BACKSLASH_ESCAPES.
 pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String {
     if kind == TokenKind::QuotedName {
-        return dm_model::name::quote_identifier(&unquote_name(raw));
+        return quote_identifier(&unquote_name(raw));
     }
     if sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) {
         return raw.replace('\\', r"\\");
@@ -459,8 +459,8 @@ pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
         if kind == TokenKind::Text && sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) && raw.contains('\\') {
             // Servers keep the backslash before a wildcard of LIKE.
             let parts: Vec<_> = raw.split(r"\\").map(|it| it.replace(r"\%", r"\\%").replace(r"\_", r"\\_")).collect();
-            let value = unquote_text(&parts.join(r"\\"), SqlMode::default()).replace('\'', "''");
-            out.extend([&printed[at..span.end - raw.len()], "'", value.as_str(), "'"]);
+            let value = unquote_text(&parts.join(r"\\"), SqlMode::default());
+            out.extend([&printed[at..span.end - raw.len()], verbatim_literal(&value).as_str()]);
             at = span.end;
         }
     }

@@ -4,7 +4,7 @@
 //! Two definitions cannot show whether a column was renamed, so the comparison fails if columns were both dropped and
 //! added, or reordered.
 
-use dm_model::name::quote_identifier;
+use dm_model::quoting::{definition_literal, quote_identifier};
 
 use super::print;
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, Table};
@@ -38,7 +38,7 @@ impl Table {
         }
         let comment = after.comment.as_deref().unwrap_or_default();
         if self.comment.as_deref().unwrap_or_default() != comment {
-            clauses.push(format!("COMMENT={}", print::quote_text(comment)));
+            clauses.push(format!("COMMENT={}", definition_literal(comment)));
         }
         Ok(clauses)
     }

@@ -4,8 +4,7 @@
 
 use std::fmt::Write as _;
 
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::{definition_literal, quote_identifier}};
 
 use crate::syntax::column::{CHARSET_GUESSED, LEFT_OUT};
 use crate::syntax::index::IMPLICIT;
@@ -35,17 +34,12 @@ impl Table {
         option("ENGINE", engine.as_deref());
         option("DEFAULT CHARSET", self.charset.as_deref());
         option("COLLATE", self.collation.as_deref());
-        option("COMMENT", self.comment.as_deref().map(quote_text).as_deref());
+        option("COMMENT", self.comment.as_deref().map(definition_literal).as_deref());
         if !self.tail.is_empty() {
             let _ = write!(out, " {}", self.tail);
         }
         out
     }
-}
-
-/// A string literal for a session without NO_BACKSLASH_ESCAPES.
-pub fn quote_text(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 pub fn column(column: &Column) -> String {
@@ -98,7 +92,7 @@ pub fn column(column: &Column) -> String {
         put(&format!("/*!99999 {CHARSET_GUESSED} */"));
     }
     if let Some(comment) = &column.comment {
-        put(&format!("COMMENT {}", quote_text(comment)));
+        put(&format!("COMMENT {}", definition_literal(comment)));
     }
     out
 }
@@ -147,7 +141,7 @@ pub fn foreign_key(key: &ForeignKey) -> String {
 }
 
 pub fn data_type(data_type: &DataType) -> String {
-    let members = |members: &[String]| members.iter().map(|m| quote_text(m)).collect::<Vec<_>>().join(",");
+    let members = |members: &[String]| members.iter().map(|m| definition_literal(m)).collect::<Vec<_>>().join(",");
     let fsp = |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
     match data_type {
         DataType::TinyInt => "tinyint".to_owned(),

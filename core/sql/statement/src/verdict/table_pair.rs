@@ -1,7 +1,7 @@
 //! A table's definitions in the source and in the target.
 
 use dm_ddl::table::{Column, Index, IndexOn, Table};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 
 #[derive(Debug, Clone)]
 pub struct TablePair {

@@ -15,8 +15,7 @@ use dm_ddl::create_table::TableOption;
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, ForeignKey, Index, IndexKind, Table, of_collation, print};
 use dm_ddl::{Editor, Piece};
-use dm_model::Product;
-use dm_model::name::quote_identifier;
+use dm_model::{Product, quoting::quote_identifier};
 
 use crate::collation::charset_of;
 use crate::implicit_keys::ImplicitKeys;

@@ -13,7 +13,7 @@ use dm_ddl::alter::{Change, ColumnPosition, PartitionChange};
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, Index, IndexKind, IndexOn, Table, print};
 use dm_ddl::{Editor, Piece};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::correction::{Corrected, has_other_key_for};
 use super::multi_change::needs_fallback;

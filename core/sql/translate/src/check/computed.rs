@@ -4,7 +4,7 @@
 
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, DataType, DefaultValue};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::doubt::StopsIf;
 use super::own_results::OwnResults;

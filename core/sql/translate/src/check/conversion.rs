@@ -2,7 +2,7 @@
 //! example, `MODIFY c BLOB` on a latin1 column yields UTF-8 bytes if the target uses utf8mb4. ASCII values are
 //! not affected.
 
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::doubt::{Doubt, StopsIf, is_beyond_ascii};
 use crate::source_ddl::SourceDdl;

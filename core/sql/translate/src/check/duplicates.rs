@@ -6,8 +6,7 @@
 use dm_ddl::Editor;
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexPart, Table};
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::quote_identifier};
 
 use super::doubt::{Doubt, StopsIf, utf8_hex};
 use crate::advice::copy_again;

@@ -10,7 +10,7 @@
 use dm_ddl::alter::Change;
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Checks, Column, Index, IndexOn, Table};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::doubt::StopsIf;
 use super::type_class::TypeClass;

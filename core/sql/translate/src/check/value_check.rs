@@ -15,8 +15,7 @@ use dm_ddl::alter::{AlterClause, Change, PartitionChange};
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, DataType, Table, max_bytes_per_char};
 use dm_ddl::{Editor, SqlMode};
-use dm_model::Product;
-use dm_model::name::quote_identifier;
+use dm_model::{Product, quoting::quote_identifier};
 
 use super::doubt::{Doubt, StopsIf};
 use super::type_class::TypeClass;

@@ -16,8 +16,7 @@ use dm_ddl::index::Constraint;
 use dm_ddl::statement::Body;
 use dm_ddl::table::{AddedForeignKey, ForeignKey, print};
 use dm_ddl::{Editor, Piece};
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::quote_identifier};
 
 use super::ImplicitKeys;
 use crate::refusal::TranslationRefusal;

@@ -12,7 +12,7 @@ use dm_ddl::column::ColumnDef;
 use dm_ddl::create_table::Element;
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, DataType, Index, Table, print};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::Rewrite;
 use crate::check::doubt::Doubt;

@@ -12,7 +12,7 @@ use dm_ddl::Feature;
 use dm_ddl::column::ColumnDef;
 use dm_ddl::lexer::TokenKind;
 use dm_ddl::table::DataType;
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::Rewrite;
 use crate::expression::functions;

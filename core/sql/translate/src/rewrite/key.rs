@@ -9,8 +9,7 @@ use dm_ddl::Feature;
 use dm_ddl::alter::Change;
 use dm_ddl::index::{Constraint, IMPLICIT};
 use dm_ddl::table::{Index, IndexKind, print};
-use dm_model::Flavor;
-use dm_model::name::quote_identifier;
+use dm_model::{Flavor, quoting::quote_identifier};
 
 use super::Rewrite;
 use crate::refusal::TranslationRefusal;

@@ -8,7 +8,7 @@ use dm_ddl::{
     Error, ParseContext, Piece, SqlMode,
     table::{ForeignKey, Index, IndexKind, ReferentialAction, Table, parse_create},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 use dm_rules::route::{Router, ShardColumn};
 
 /// Holds a source ID of 32 characters, two names of 64, and their separators. The default lets an application that does

@@ -8,8 +8,7 @@
 
 use dm_ddl::Piece;
 use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};
-use dm_model::TableName;
-use dm_model::name::quote_identifier;
+use dm_model::{TableName, quoting::{definition_literal, quote_identifier}};
 
 use super::{Step, Translator};
 use crate::alter::steps::one_by_one;
@@ -89,7 +88,7 @@ impl Translator {
 
 /// A query that fails if the table has the foreign key. So a table that was created without it does not get it.
 fn fails_if_there(table: &TableName, name: &str) -> String {
-    let [schema, own, name] = [&table.schema, &table.table, name].map(print::quote_text);
+    let [schema, own, name] = [&table.schema, &table.table, name].map(definition_literal);
     format!(
         "SELECT (SELECT 1 UNION ALL SELECT 1 FROM (SELECT COUNT(*) FROM {table} WHERE FALSE) AS renamed, \
          information_schema.referential_constraints \

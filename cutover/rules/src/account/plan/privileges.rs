@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_model::{Product, name::escape_pattern, privilege::line::Level};
+use dm_model::{Product, privilege::line::Level, quoting::escape_pattern};
 
 use super::{Change, Condition, Destination, wanted::Wanted};
 use crate::account::{

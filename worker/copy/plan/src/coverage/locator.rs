@@ -11,11 +11,8 @@ use dm_ddl::{
     copy_order::chunk_key::{Cast, comparisons},
     table::Table,
 };
-use dm_row::{
-    change::LiteralRow,
-    literal::{Error, LiteralPlan, text::push_hex},
-    undecided::Condition,
-};
+use dm_model::quoting::push_hex;
+use dm_row::{change::LiteralRow, literal::{Error, LiteralPlan}, undecided::Condition};
 
 use crate::{
     Chunk,

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use dm_ddl::table::{Column, DataType, Table};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::pruning::{DayPartitioning, UnsafeDate};
 use crate::{Chunk, ChunkKey, bound::Bound};

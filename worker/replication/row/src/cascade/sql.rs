@@ -7,13 +7,10 @@
 //! references.
 
 use dm_ddl::table::{DataType, of_collation};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::{push_quoted, quote_identifier};
 
 use super::{CascadeAction, CascadeStep};
-use crate::{
-    agreement::{Agreement, between},
-    literal::text::push_quoted,
-};
+use crate::agreement::{Agreement, between};
 
 impl CascadeStep {
     /// The query for [`reads`](Self::reads). With FOR UPDATE it sees the same rows as the following DELETE or UPDATE.

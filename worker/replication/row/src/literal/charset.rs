@@ -9,12 +9,10 @@ mod differences;
 use std::borrow::Cow;
 
 use dm_ddl::table::{Column, Table};
+use dm_model::quoting::{push_hex, push_quoted};
 use encoding_rs::Encoding;
 
-use super::{
-    Dialect,
-    text::{push_escaped, push_hex},
-};
+use super::Dialect;
 
 /// How a charset's bytes are decoded.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -190,11 +188,7 @@ impl Charset {
             Self::Other { transcode: false, .. } => None,
         };
         match direct {
-            Some(text) => {
-                out.push(b'\'');
-                push_escaped(out, text.as_bytes());
-                out.push(b'\'');
-            }
+            Some(text) => push_quoted(out, &text),
             None => {
                 match self {
                     Self::Other { name, .. } => {

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 
 use dm_ddl::table::{Column, DataType};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{
     MappedColumn, Spec, ValueOrigin,

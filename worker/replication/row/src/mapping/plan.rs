@@ -5,7 +5,7 @@
 //! this DML writes.
 
 use dm_ddl::table::{Column as TableColumn, DataType, Table};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{MappedColumn, Spec, UniqueKey, index_columns};
 use crate::{

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use dm_ddl::table::{self, DataType, Index, IndexKind};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{Error, MappedColumn, Mapping, RowKeys, Spec, ValueOrigin, index_columns, non_strict::holds_all, plan};
 

@@ -2,12 +2,10 @@
 //!
 //! Keys on expressions or generated columns are not covered, and a prefix key finds only rows with the whole value.
 
+use dm_model::quoting::push_hex;
+
 use super::text::{push_condition, push_identical};
-use crate::{
-    change::{Edit, LiteralRow, RowChange, RowKey},
-    literal::text::push_hex,
-    mapping::UniqueKey,
-};
+use crate::{change::{Edit, LiteralRow, RowChange, RowKey}, mapping::UniqueKey};
 
 /// Finds the other row that has a change's values in one unique key of the target. The conditions contain row values.
 pub struct Collision {

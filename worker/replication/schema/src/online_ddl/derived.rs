@@ -6,7 +6,7 @@ use dm_ddl::{
     ParseContext, Piece, SqlMode,
     table::{Index, Table, print},
 };
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, quoting::quote_identifier};
 
 use super::problem::SwapProblem;
 

@@ -7,13 +7,8 @@ use std::time::Duration;
 
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_config::{SubtaskConfig, task::extra_args::SnapshotConsistency};
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry};
-use dm_mysql::{
-    Connector,
-    inspector::Inspector,
-    read_replica::{Pair, Prefix, ReplicaProblem},
-    text::literal,
-};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry, quoting::literal};
+use dm_mysql::{Connector, inspector::Inspector, read_replica::{Pair, Prefix, ReplicaProblem}};
 use tracing::info;
 
 use super::{Error, ReadLock, ReadView, Wait};

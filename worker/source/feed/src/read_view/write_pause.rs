@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{Location, TableName};
-use dm_mysql::{Connector, ServerFacts, error_number, text::literal};
+use dm_model::{Location, TableName, quoting::literal};
+use dm_mysql::{Connector, ServerFacts, error_number};
 use futures::future::join;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep};

@@ -10,7 +10,7 @@ use dm_ddl::{
     SqlMode,
     table::{Column, DataType, Table as TableDef, engine_without_transactions, parse_create},
 };
-use dm_model::{Product, TableName, name::quote_identifier};
+use dm_model::{Product, TableName, quoting::quote_identifier};
 use dm_mysql::ServerFacts;
 use dm_projection::Projection;
 use dm_row::{literal::Dialect, mapping::Spec};

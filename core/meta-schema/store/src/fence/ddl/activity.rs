@@ -6,8 +6,8 @@
 //! that writes rows* is an INSERT or DELETE that DM executes as part of a DDL.
 
 use dm_fence::{DdlJob, JobState};
-use dm_model::TableName;
-use dm_mysql::{Product, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::Product;
 use mysql_async::{
     Conn, Row,
     prelude::{FromRow, Queryable},

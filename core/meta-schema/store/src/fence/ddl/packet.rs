@@ -13,12 +13,8 @@
 use std::time::{Duration, Instant};
 
 use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, classify_sent};
-use dm_model::Flavor;
-use dm_mysql::{
-    Error, Product, ServerFacts, SingleStatement, error_number,
-    query::{packet, single_statement},
-    text::literal,
-};
+use dm_model::{Flavor, quoting::literal};
+use dm_mysql::{Error, Product, ServerFacts, SingleStatement, error_number, query::{packet, single_statement}};
 use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};

@@ -6,11 +6,8 @@
 //! The `snap_*` columns hold a chunk's snapshot position.
 
 use dm_fence::{ChunkRow, ChunkState, Restart};
-use dm_model::{BinlogPosition, GtidSet, Location, TableName};
-use dm_mysql::{
-    Error, Result,
-    text::{binary, literal, literal_or_null},
-};
+use dm_model::{BinlogPosition, GtidSet, Location, TableName, quoting::{binary, literal, literal_or_null}};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables::COPY_INCIDENT};

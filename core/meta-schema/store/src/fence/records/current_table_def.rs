@@ -11,8 +11,8 @@ use dm_ddl::{
     table::{DataType, parse_create},
 };
 use dm_fence::{Resume, StreamId};
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{

@@ -4,8 +4,8 @@
 //! the next copy into the table would otherwise take it for the user's, and leave it without them.
 
 use dm_fence::SequenceNumber;
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{

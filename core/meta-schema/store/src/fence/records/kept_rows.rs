@@ -6,8 +6,8 @@
 //! Validation would otherwise take such rows for surplus ones.
 
 use dm_config::SubtaskConfig;
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, tables::KEPT_ROWS};

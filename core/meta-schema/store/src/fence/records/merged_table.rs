@@ -2,8 +2,8 @@
 //!
 //! The stored state lets a restarted worker continue an ALTER that the shard-DDL lock has ordered.
 
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 

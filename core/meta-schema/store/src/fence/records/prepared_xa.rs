@@ -7,10 +7,8 @@
 //! XID.
 
 use dm_fence::SequenceNumber;
-use dm_mysql::{
-    Error, Result,
-    text::{binary, literal},
-};
+use dm_model::quoting::{binary, literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables};

@@ -4,8 +4,8 @@
 //! row step commits only while its intent is `sent`.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
-use dm_model::TableName;
-use dm_mysql::{Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::Result;
 use mysql_async::Conn;
 
 use crate::fence::{

@@ -5,8 +5,8 @@
 //! objects stay. A worker reads them only to drop a view whose name a replicated table needs.
 
 use dm_ddl::{ParseContext, SqlMode, StatementKind};
-use dm_model::TableName;
-use dm_mysql::{Error, Result, ServerFacts, catalog::schema, error_number, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result, ServerFacts, catalog::schema, error_number};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{error::StoreError, fence::FenceTarget};

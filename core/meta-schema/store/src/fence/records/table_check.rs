@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use dm_fence::SequenceNumber;
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables::TABLE_CHECK};

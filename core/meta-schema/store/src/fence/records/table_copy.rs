@@ -1,7 +1,7 @@
 //! Records that a merged table was found empty before the copy of a shard (`dm_table_copy`).
 
-use dm_model::TableName;
-use dm_mysql::{Error, Result, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 

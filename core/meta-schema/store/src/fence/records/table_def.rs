@@ -7,11 +7,8 @@
 use std::collections::BTreeMap;
 
 use dm_fence::{Existence, SequenceNumber};
-use dm_model::TableName;
-use dm_mysql::{
-    Error, Result,
-    text::{literal, literal_or_null},
-};
+use dm_model::{TableName, quoting::{literal, literal_or_null}};
+use dm_mysql::{Error, Result};
 use dm_validation::record::TableStatus;
 use mysql_async::{
     Conn, Row,

@@ -5,8 +5,8 @@
 //! changes before transaction number `since` are committed.
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
-use dm_model::TableName;
-use dm_mysql::{Error, Result, catalog::schema, text::literal};
+use dm_model::{TableName, quoting::literal};
+use dm_mysql::{Error, Result, catalog::schema};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -6,12 +6,8 @@
 use std::collections::BTreeMap;
 
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_model::TableName;
-use dm_mysql::{
-    Result,
-    catalog::schema,
-    text::{literal, literal_or_null},
-};
+use dm_model::{TableName, quoting::{literal, literal_or_null}};
+use dm_mysql::{Result, catalog::schema};
 use dm_original_checkpoint::{handover::Handover, replay::Replay};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};

@@ -5,7 +5,7 @@
 //! (`Checks::Any`) or an unknown definition, any row stops the ALTER.
 
 use dm_ddl::table::{Checks, Column, DataType};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::ValueCheck;
 use crate::check::doubt::StopsIf;

@@ -6,7 +6,7 @@
 //! source definitions before and after the ALTER.
 
 use dm_ddl::table::{Column, max_bytes_per_char};
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::ValueCheck;
 use crate::check::conversion::LATIN1_FROM_0X80;

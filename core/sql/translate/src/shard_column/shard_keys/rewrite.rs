@@ -13,7 +13,7 @@ use dm_ddl::{
     statement::Body,
     table::{ForeignKey, Index, IndexKind, IndexOn, Table, print},
 };
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::{Fate, ShardKeys, is_index_of};
 

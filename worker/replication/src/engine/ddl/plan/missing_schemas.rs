@@ -5,7 +5,7 @@
 
 use dm_ddl::{Piece, StatementKind, ZoneUse};
 use dm_fence::DdlEffect;
-use dm_model::name::quote_identifier;
+use dm_model::quoting::quote_identifier;
 
 use super::DdlPlanner;
 use crate::engine::{Error, read::Part};
