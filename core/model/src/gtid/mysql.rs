@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::ParseGtidError;
 use crate::Flavor;
@@ -197,11 +198,8 @@ impl<'de> Deserialize<'de> for Set {
 
 /// Accepts 32 hexadecimal digits with or without dashes and gives the dashed lower-case form.
 fn parse_uuid(text: &str) -> Option<String> {
-    let digits: String = text.chars().filter(|c| *c != '-').map(|c| c.to_ascii_lowercase()).collect();
-    if digits.len() != 32 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    Some(format!("{}-{}-{}-{}-{}", &digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]))
+    // Without its dashes, a text can only have the simple form, so braces and URNs are refused.
+    Uuid::try_parse(&text.replace('-', "")).ok().map(String::from)
 }
 
 fn is_tag(text: &str) -> bool {

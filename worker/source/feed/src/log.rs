@@ -99,9 +99,7 @@ pub fn server_id(given: u32, cluster: &str, subtask: &SubtaskId, of_source: u32)
 /// A UUID that belongs to this subtask only.
 pub(crate) fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
     let text = format!("{cluster}/{subtask}");
-    let (a, b) = (stable_hash(&text), stable_hash(&format!("{text}/2")));
-    let hex = format!("{a:016x}{b:016x}");
-    format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32])
+    uuid::Uuid::from_u64_pair(stable_hash(&text), stable_hash(&format!("{text}/2"))).to_string()
 }
 
 /// FNV-1a: it gives the same on every machine and in every version.

@@ -4,6 +4,8 @@
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 
+use uuid::Uuid;
+
 use super::{Error, write_to};
 
 /// Appends an integer. The value arrives sign-extended from `width` bytes, so an UNSIGNED one is masked.
@@ -109,13 +111,7 @@ fn padded<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Error> {
 }
 
 pub(super) fn uuid(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let whole: [u8; 16] = padded(bytes)?;
-    out.push(b'\'');
-    for (index, byte) in whole.iter().enumerate() {
-        let dash = if matches!(index, 4 | 6 | 8 | 10) { "-" } else { "" };
-        write_to(out, format_args!("{dash}{byte:02x}"));
-    }
-    out.push(b'\'');
+    write_to(out, format_args!("'{}'", Uuid::from_bytes(padded(bytes)?)));
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! MySQL's transaction ids: the event that opens each transaction, and the set at each file's start.
 
 use dm_model::gtid::mysql::{Gtid as Id, Set, Sid};
+use uuid::Uuid;
 
 use crate::{
     Error,
@@ -158,16 +159,7 @@ pub(crate) fn read_previous(mut cursor: Cursor<'_>) -> Result<Set, Error> {
 }
 
 fn uuid_text(bytes: &[u8; 16]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(36);
-    for (index, byte) in bytes.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        text.push(char::from(DIGITS[usize::from(byte >> 4)]));
-        text.push(char::from(DIGITS[usize::from(byte & 15)]));
-    }
-    text
+    Uuid::from_bytes(*bytes).hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned()
 }
 
 #[cfg(test)]
