@@ -4,8 +4,9 @@
 
 /// `text` as one word of a POSIX shell, which expands nothing in it. Plain names such as `shop.orders` stay unquoted.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    // A message must be printable for every name, even for one that no shell can pass on.
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(text).expect("invariant: shlex only refuses NUL, which is allowed").into_owned()
 }
 
 #[cfg(test)]
@@ -16,7 +17,7 @@ mod tests {
     fn a_table_name_cannot_run_a_shell_command() {
         assert_eq!(shell_word("shop_1.orders"), "shop_1.orders");
         assert_eq!(shell_word("shop.t; $(id)"), "'shop.t; $(id)'");
-        assert_eq!(shell_word("'`id`"), r"''\''`id`'");
+        assert_eq!(shell_word("'`id`"), r#""'"'`id`'"#);
         assert_eq!(shell_word("bin.000007:812"), "bin.000007:812");
         assert_eq!(shell_word(""), "''");
     }

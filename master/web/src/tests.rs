@@ -168,6 +168,7 @@ fn backticks_remain_only_where_they_are_needed() {
     for (text, html) in [
         ("Entry '1' of `a`.`b`", "Entry '1' of <code>a.b</code>"),
         ("`DROP TABLE `a`.`b`` in `c``d`", "<code>DROP TABLE a.b</code> in <code>c`d</code>"),
+        (r#"Run 'SET `a` = '"'x'"."#, "Run <code>'SET `a` = '&quot;'x'&quot;</code>."),
         ("Cut `é…", "Cut <code>é…</code>"),
         (r"In `t` run 'SET `a` = '\''x'\'''.", r"In <code>t</code> run <code>'SET `a` = '\''x'\'''</code>."),
     ] {

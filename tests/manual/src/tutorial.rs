@@ -76,7 +76,7 @@ fn script(page: &str) -> Result<String> {
 }
 
 fn quote(text: &str) -> String {
-    format!("'{}'", text.trim_end().replace('\'', r"'\''"))
+    dm_model::shell_word(text.trim_end())
 }
 
 #[cfg(test)]

@@ -101,7 +101,8 @@ impl ExtraArgs {
     }
 }
 
-/// Splits a text into words as a shell does: at blanks, with single and double quotes.
+/// Splits a text into words at blanks, with single and double quotes. This is not a shell's syntax:
+/// `shlex` would remove backslashes from the SQL of `--where`, and so select other rows.
 fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

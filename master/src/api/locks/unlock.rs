@@ -167,11 +167,11 @@ mod tests {
     fn defaults_are_those_of_dm_and_nothing_else_is_guessed() {
         assert_eq!(decided("", Mode::Pessimistic).unwrap(), "--action exec");
         for (flags, expected) in [
-            ("sdt", r"--action skip -s s1 -d db -t 'it'\''s'"),
+            ("sdt", r#"--action skip -s s1 -d db -t "it's""#),
             ("x", "--action exec"),
             ("f", "--force-remove"),
             ("gs", "--gone -s s1"),
-            ("gsdt", r"--gone -s s1 -d db -t 'it'\''s'"),
+            ("gsdt", r#"--gone -s s1 -d db -t "it's""#),
         ] {
             assert_eq!(decided(flags, Mode::Optimistic).unwrap(), expected);
         }

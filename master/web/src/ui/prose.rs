@@ -39,10 +39,13 @@ pub fn prose(text: &str) -> Markup {
     html! { @for (idx, part) in parts.iter().enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
-/// The single-quoted shell word at the start of `text`, if it contains a backtick.
+/// The quoted shell word at the start of `text`, if it contains a backtick.
 fn quoted_sql(text: &str) -> Option<&str> {
-    let quotes = text.strip_prefix('\'')?.match_indices('\'').take(MAX_QUOTES);
+    let quotes = text.strip_prefix(['\'', '"'])?.match_indices(['\'', '"']).take(MAX_QUOTES);
     let mut splits = quotes.map(|(at, _)| text.split_at(at + 2));
     let (word, _) = splits.find(|(word, rest)| !rest.starts_with(['\\', '\'', '"']) && shlex::split(word).is_some())?;
-    word.contains('`').then_some(word)
+
+    // A shell word may have parts in double quotes, but its backticks are always in single quotes.
+    let (before, _) = word.split_once('`')?;
+    before.contains('\'').then_some(word)
 }

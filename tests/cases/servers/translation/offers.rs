@@ -85,8 +85,9 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
     let (words, commands) = ways[way % ways.len()].split_once(": dmctl ").context("a command")?;
     let (mut operators, mut copies) = (Vec::new(), Vec::new());
     for command in commands.split(" && dmctl ") {
-        let (name, argument) = command.split_once(" <task> '").context("an argument")?;
-        let argument = argument.strip_suffix('\'').context("a quote")?.replace(r"'\''", "'");
+        let (name, argument) = command.split_once(" <task> ").context("an argument")?;
+        let argument = shlex::split(argument).filter(|words| words.len() == 1);
+        let argument = argument.context("one shell word")?.remove(0);
         if name == "table copy" {
             copies.push(argument.rsplit('`').nth(1).context("a table")?.to_owned());
         } else {
