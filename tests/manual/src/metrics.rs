@@ -67,7 +67,7 @@ fn of_master(source: &Source) -> Result<Metrics> {
     for call in calls(&file).filter(|call| call.callees.last().is_some_and(|callee| callee == "register")) {
         let field = call.rest[0].split('.').nth(1).unwrap_or_default();
         let ty =
-            capture(format!(r"(?m)^    {field}: (.*)")).with_context(|| format!("find the field of {}", call.name))?;
+            capture(format!(r"(?m)^    {field}:\s+(.*)")).with_context(|| format!("find the field of {}", call.name))?;
         let label_set = ty.strip_prefix("Family<").and_then(|generics| generics.split(',').next());
         let fields = label_set.and_then(|name| capture(format!(r"struct {name} \{{([^}}]*)"))).unwrap_or_default();
         let labels = fields.lines().filter_map(|line| Some(line.trim().split_once(':')?.0.replace("r#", ""))).collect();

@@ -55,7 +55,8 @@ impl File {
 
     /// The comma-separated parts of a group, each expanded.
     pub(crate) fn arguments(&self, group: &Group) -> Vec<String> {
-        group.tokens.split(|token| is_punct(token, ',')).map(|part| self.expand(part)).collect()
+        let parts = group.tokens.split(|token| is_punct(token, ','));
+        parts.filter(|part| !part.is_empty()).map(|part| self.expand(part)).collect()
     }
 
     /// Makes the constants of another file known.

@@ -77,9 +77,9 @@ pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
             found.push(format!("{path}: give the reason instead of `{}`", issue.as_str()));
         }
 
-        for (i, line) in source.text.lines().enumerate() {
+        for (i, line) in source.unwrapped_lines() {
             let at = format!("{}:{}", source.path.display(), i + 1);
-            for citation in CITATION.captures_iter(line) {
+            for citation in CITATION.captures_iter(&line) {
                 let start = citation.get(0).map_or(0, |whole| whole.start());
                 let name = &citation[1];
                 if name.starts_with("//") || name.starts_with("vendor/") || line[..start].ends_with('*') {
@@ -151,6 +151,13 @@ mod tests {
             source("README.md", ""),
         ];
         violations(&pages, &[source("docs/adr/0001.md", text)])
+    }
+
+    #[test]
+    fn a_wrapped_citation_is_checked() {
+        for text in ["/// fence.md rules 4\n/// and 5", "fence.md \\\n    rule 5"] {
+            assert_eq!(check(text), ["docs/adr/0001.md:1: `fence.md` has no rule 5"]);
+        }
     }
 
     #[test]

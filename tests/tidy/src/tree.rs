@@ -24,6 +24,27 @@ impl Source {
             || text.contains("/benches/")
             || text.ends_with("/tests.rs")
     }
+
+    /// The lines with their indexes. A wrapped comment or string literal counts as one line.
+    pub(crate) fn unwrapped_lines(&self) -> Vec<(usize, String)> {
+        let mut lines: Vec<(usize, String)> = Vec::new();
+
+        for (idx, line) in self.text.lines().map(str::trim_ascii_start).enumerate() {
+            match lines.last_mut() {
+                Some((_, last)) if last.starts_with("//") && line.starts_with("//") => {
+                    last.push(' ');
+                    last.push_str(line.trim_start_matches(['/', '!', ' ']));
+                }
+                Some((_, last)) if last.ends_with('\\') => {
+                    last.pop();
+                    last.push_str(line);
+                }
+                _ => lines.push((idx, line.to_owned())),
+            }
+        }
+
+        lines
+    }
 }
 
 /// All Rust files below a folder, sorted; `target`, dot folders and other people's crates (`vendor`) are left out.
@@ -96,7 +117,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             continue;
         }
         let must_use_feed = source.path.starts_with("worker") && !source.path.starts_with("worker/source/feed");
-        for (i, line) in source.text.lines().enumerate() {
+        for (i, line) in source.unwrapped_lines() {
             let code = line.split("//").next().unwrap_or_default();
             if must_use_feed && opens_source(code) {
                 found.push(format!("{path}:{}: only dm-feed opens a binlog stream or a read view", i + 1));
@@ -119,7 +140,7 @@ mod tests {
     fn only_the_feed_opens_a_source() {
         let n_found =
             |path: &str, code: &str| violations(&[Source { path: path.into(), text: format!("//! A.\n{code}") }]).len();
-        for code in ["source.replica(LIMIT)", "START TRANSACTION WITH CONSISTENT SNAPSHOT"] {
+        for code in ["source.replica(LIMIT)", "START TRANSACTION WITH \\\n  CONSISTENT SNAPSHOT"] {
             assert_eq!(n_found("worker/validator/src/a.rs", code), 1);
             assert_eq!(n_found("worker/source/feed/src/a.rs", code), 0);
         }
