@@ -75,7 +75,7 @@ fn at(sorted: &[(usize, String)], share: f64) -> usize {
 impl fmt::Display for Sizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total: usize = self.file_lines.iter().map(|(n, _)| n).sum();
-        let long = self.fn_lines.iter().filter(|(n, _)| *n > 70).count();
+        let long = self.fn_lines.iter().filter(|(n, _)| *n > 90).count();
         writeln!(f, "files: {}, lines {total} (+{} of tests)", self.file_lines.len(), self.n_test_lines)?;
         writeln!(
             f,
@@ -86,7 +86,7 @@ impl fmt::Display for Sizes {
         )?;
         writeln!(
             f,
-            "fn lines: median {}, p90 {}, over 70: {long} of {}",
+            "fn lines: median {}, p90 {}, over 90: {long} of {}",
             at(&self.fn_lines, 0.5),
             at(&self.fn_lines, 0.9),
             self.fn_lines.len()
