@@ -3,6 +3,8 @@
 # Compiled files live outside the clone, so that a fresh clone on the same machine does not compile everything again.
 CACHE ?= $(if $(DM_CACHE),$(DM_CACHE),$(HOME)/.cache/dm)
 export DM_CACHE := $(CACHE)
+# .ci/tools puts MariaDB and the tools of the tests there.
+export PATH := $(CACHE)/bin:$(PATH):/usr/sbin
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 # .ci/rocksdb puts the finished library there. Without this variable cargo compiles RocksDB itself, which takes half an hour of CPU time.
 export ROCKSDB_LIB_DIR ?= $(CACHE)/rocksdb/lib
@@ -32,6 +34,11 @@ help:
 setup:
 	@.ci/setup
 
+.PHONY: setup-clients
+## Develop: Also install the languages whose MySQL clients the tests run
+setup-clients:
+	@.ci/setup clients
+
 ## Develop: Build the programs and the demo without optimisation
 build:
 	@.ci/setup demo
@@ -57,12 +64,13 @@ jepsen: setup
 
 # Unit and property tests, and a cross-section with real servers and processes. docs/development/contributing.md describes the suites.
 ## Start: Run the unit tests and a cross-section with real servers
-test: setup
+test:
+	@.ci/setup demo
 	@tests/run quick $(TEST_ARGS)
 
 # Every test, on every version of the servers. TEST_ARGS=name runs those whose name contains it.
 ## Start: Run every test, on every version of the servers; PART=3/8 runs one part
-test-all: setup
+test-all: setup-clients
 	@tests/run all $(TEST_ARGS)
 
 # What CI runs after `make test`: .ci/selection.
@@ -159,7 +167,7 @@ application: setup
 # ONLY=django or ONLY=wordpress_mariadb selects the cases whose names begin so. TIDB_SERVER adds those into TiDB. docs/development/proofs.md.
 .PHONY: applications
 ## Test: Migrate WordPress and a Django site
-applications: setup build
+applications: setup-clients build
 	$(CASES) applications::$(ONLY) -- --ignored --nocapture --test-threads 1 \
 		$(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
 
@@ -204,6 +212,7 @@ fuzz: setup
 # that RocksDB is the library in the cache.
 ## Measure: Measure the copy, replication and the proxy
 bench: setup
+	@.ci/tools haproxy mydumper sysbench
 	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
@@ -226,6 +235,7 @@ bench-dm: setup
 # programs are built as for production, except that RocksDB is the library in the cache.
 ## Measure: Measure failover times
 bench-ha: setup
+	@.ci/tools etcd ip nft
 	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
 
@@ -264,7 +274,8 @@ uninstall:
 # The programs for production. RocksDB is compiled into dm-master, so each program is one file that runs on any machine whose C library
 # is as new as this one's.
 ## Release: Build the programs with RocksDB linked in
-release: setup
+release:
+	@.ci/setup install
 	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dm-proxy -p dmctl
 	@ls $(addprefix $(CACHE)/target-package/release/,dm-master dm-worker dm-proxy dmctl)
 
@@ -322,10 +333,12 @@ publish:
 # Needs root, and changes nothing on this machine.
 ## Release: Install and upgrade the packages under a running task
 package-test: $(if $(PROGRAMS),,release)
+	@.ci/tools mariadb ip
 	@tests/deploy/run.sh $(PACKAGED)
 
 # The Helm chart on a real node, with the programs of `make build` or those in the folder PROGRAMS. Needs root and cgroup v1, and changes
 # no setting of this machine's kernel. docs/reference/tested.md.
 ## Release: Migrate a database with the Helm chart on a real kubelet
 kubernetes-test: $(if $(PROGRAMS),setup,build)
+	@.ci/tools ip nft
 	@tests/deploy/kubernetes.sh $(or $(PROGRAMS),$(BIN))

@@ -31,7 +31,7 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use self::{deployment::Deployment, disk::Disk, samples::Table};
-use crate::ratios::{machine::Machine, process};
+use crate::ratios::machine::Machine;
 
 /// What can be measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -107,17 +107,6 @@ pub struct Options {
     pub n_tasks: usize,
     /// A folder that receives the logs of the fleet's masters and workers.
     pub keep_logs: Option<PathBuf>,
-}
-
-/// Programs that only these measurements need, with their packages.
-const PROGRAMS: [(&str, &str); 3] = [("etcd", "etcd-server"), ("nft", "nftables"), ("ip", "iproute2")];
-
-/// Installs what the measurements need. Call it before [`netns::enter`], because there is no network afterwards.
-///
-/// # Errors
-/// It cannot be installed.
-pub fn prepare() -> Result<()> {
-    process::want_programs(&PROGRAMS)
 }
 
 /// Runs the selected parts and prints the results; the table comes last. True when every gate is met.

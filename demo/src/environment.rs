@@ -266,15 +266,17 @@ impl Environment {
             text.push_str(&format!("  {dmctl} {command}\n"));
         }
         text.push_str(&format!("\nOpen the web console:\n{}\n", self.console_urls()?));
+
+        let client = dm_tests::tool::find("mariadb")?;
         text.push_str("\nChange a row in a source, and find it in the target:\n");
         for (name, server) in self.servers() {
-            text.push_str(&format!("  mariadb -h127.0.0.1 -P{} -uroot    # {name}\n", server.port()));
+            text.push_str(&format!("  {client} -h127.0.0.1 -P{} -uroot    # {name}\n", server.port()));
             pids.extend(server.pid().map(|pid| pid.to_string()));
             folders.push(server.dir().display().to_string());
         }
         if let Some(Proxy { port, process, .. }) = &self.proxy {
             text.push_str(&format!(
-                "\nConnect through dm-proxy:\n  mariadb -h127.0.0.1 -P{port} -uapp -papp tickets\n"
+                "\nConnect through dm-proxy:\n  {client} -h127.0.0.1 -P{port} -uapp -papp tickets\n"
             ));
             pids.push(process.pid().to_string());
         }

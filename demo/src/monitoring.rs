@@ -3,7 +3,7 @@
 //! A query that had no value at any time is an error. For an alert this means the query without its threshold.
 
 use std::{
-    env, fs,
+    fs,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -13,7 +13,7 @@ use dm_tests::{
     http,
     process::{Process, free_port},
     proxy::Proxy,
-    wait,
+    tool, wait,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -45,9 +45,7 @@ impl Prometheus {
         }
         fs::write(cluster.folder().join("prometheus.yml"), config)?;
         fs::write(cluster.folder().join("alerts.yml"), ALERTS)?;
-        let folders = env::var_os("PATH").unwrap_or_default();
-        let program = env::split_paths(&folders).map(|folder| folder.join("prometheus")).find(|it| it.is_file());
-        let program = program.context("find prometheus: `make setup` installs it")?.display().to_string();
+        let program = tool::find("prometheus")?;
         let addr = format!("127.0.0.1:{}", free_port()?);
         let args = ["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus", "--web.listen-address", &addr];
         let process = Process::start(cluster.folder(), "prometheus", &program, &args.map(str::to_owned), &[])?;

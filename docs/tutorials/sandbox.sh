@@ -4,7 +4,7 @@
 #   sandbox.sh start PORT...   starts an empty server on each port
 #   sandbox.sh stop            stops all of them and deletes their data
 set -eu
-PATH=$PATH:/usr/sbin
+PATH=${DM_CACHE:-$HOME/.cache/dm}/bin:$PATH:/usr/sbin
 sandbox=${XDG_STATE_HOME:-$HOME/.local/state}/dm/sandbox
 
 fail() {

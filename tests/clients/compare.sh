@@ -7,6 +7,8 @@
 # global variables there. The output of each test stays in CACHE/driver-suites/logs. docs/reference/dm-proxy.md explains each
 # difference. MYSQL2_REPOSITORY replaces GitHub, because mysql2's package has no tests.
 set -eu
+PATH=${DM_CACHE:-$HOME/.cache/dm}/bin:$PATH
+UNPACK=$(dirname "$(readlink -f "$0")")/../../.ci/unpack
 
 DIRECT=${1:?which port has the server?}
 PROXIED=${2:?which port has the proxy?}
@@ -37,9 +39,7 @@ run_mysql2() {
 
 get_mariadb-client-test() {
     [ ! -e mariadb-test/usr/bin/mariadb-client-test ] || return 0
-    apt-get -qq download mariadb-test
-    dpkg-deb -x mariadb-test_*.deb mariadb-test
-    rm mariadb-test_*.deb
+    "$UNPACK" --only mariadb-test mariadb-test
 }
 
 list_mariadb-client-test() {

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the MySQL clients, builds this folder's programs in CACHE/clients, and prints that folder.
-# Safe to run again and from several processes at once. Installing Debian's packages needs root.
+# Fetches the MySQL drivers, builds this folder's programs in CACHE/clients, and prints that folder.
+# Safe to run again and from several processes at once.
 set -eu
 
 HERE=$(dirname "$(readlink -f "$0")")
@@ -10,15 +10,9 @@ exec 9>"$FOLDER.lock"
 flock 9
 cd "$FOLDER"
 
-# want PACKAGES COMMAND…: installs the packages if the command fails.
-want() {
-    packages=$1
-    shift
-    if "$@" >/dev/null 2>&1; then return; fi
-    apt-get -qq update
-    # shellcheck disable=SC2086  # a list
-    DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends $packages
-}
+for program in sysbench php javac mvn go python3 npm; do
+    command -v $program >/dev/null || { echo "$program is missing: make setup-clients" >&2; exit 1; }
+done
 
 # build FILE FUNCTION: calls the function if the file or this script has changed.
 build() {
@@ -29,7 +23,6 @@ build() {
 }
 
 jdbc() {
-    want maven command -v mvn
     rm -rf jars
     for artifact in com.mysql:mysql-connector-j:9.4.0 com.zaxxer:HikariCP:6.3.0 org.slf4j:slf4j-api:2.0.17; do
         mvn -B -q -Dmaven.repo.local=maven org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
@@ -39,14 +32,12 @@ jdbc() {
 }
 
 golang() {
-    want golang-go command -v go
     cp "$HERE/driver.go" .
     printf 'module driver\ngo 1.19\nrequire github.com/go-sql-driver/mysql v1.9.3\n' >go.mod
     go build -mod=mod -o driver driver.go
 }
 
 pymysql() {
-    want python3-pip python3 -m pip --version
     python3 -m pip install --quiet --upgrade --target python 'pymysql[rsa]==1.1.*'
 }
 
@@ -55,10 +46,6 @@ mysql2() {
 }
 
 {
-    want sysbench command -v sysbench
-    want 'php-cli php-mysql' php --ri pdo_mysql
-    want default-jdk-headless command -v javac
-    want npm command -v npm
     mysql=$(sh "$HERE/../servers/get.sh" mysql-8.4)
     ln -sf "$mysql/root/bin/mysql" .
     build Jdbc.java jdbc

@@ -25,8 +25,8 @@ hierarchies() { awk -F: '$2 != "" { print $2, $3 }' /proc/self/cgroup; }
 run_in_namespaces() {
   [ "$(id -u)" = 0 ] || fail "a Kubernetes node needs root"
   [ -d /sys/fs/cgroup/cpuset ] || fail "this test needs cgroup v1, and this machine has only cgroup v2"
-  for tool in containerd runc /usr/lib/cni/bridge nft ip openssl; do
-    command -v $tool >/dev/null || fail "$tool is missing: apt-get install containerd runc containernetworking-plugins nftables iproute2 openssl"
+  for tool in containerd runc /usr/lib/cni/bridge openssl; do
+    command -v $tool >/dev/null || fail "$tool is missing: apt-get install containerd runc containernetworking-plugins openssl"
   done
   for package in kubernetes coredns; do PATH=$(sh "$here/../servers/get.sh" $package)/root/bin:$PATH; done
 

@@ -5,8 +5,8 @@ set -euo pipefail
 programs=$(realpath "$1") repository=$(realpath "$(dirname "$0")/../..")
 
 if [ $# -eq 1 ]; then
-  for tool in logrotate systemd-analyze mariadbd; do
-    command -v $tool >/dev/null || { echo "$tool is missing: apt-get install logrotate systemd mariadb-server" >&2; exit 1; }
+  for tool in logrotate systemd-analyze; do
+    command -v $tool >/dev/null || { echo "$tool is missing: apt-get install logrotate systemd" >&2; exit 1; }
   done
   work=$(mktemp -d)
   trap 'rmdir "$work"' EXIT

@@ -10,15 +10,15 @@
 # folder to copy. Safe to run again and from several processes at once. Exits with 3 and a reason where this machine cannot have
 # that version.
 #
-# Three ways: MariaDB 10.11 is Debian 12's own package, installed with a policy that starts no service. The other MariaDBs and MySQL 9.7
-# come from other releases of Debian: a private apt (own lists, own empty status file) downloads them with all libraries, and they are
-# unpacked, not installed; they run through the loader that came along. The older MySQL servers come from conda-forge.
+# Nothing is installed. MariaDB 10.11 is the package of this machine's distribution, which .ci/tools
+# provides. The other MariaDBs and MySQL 9.7 are unpacked from other releases of Debian with all
+# libraries, and run through the loader that came along. The older MySQLs come from conda-forge.
 set -eu
 
 VERSION=${1:?which version?}
 CACHE=${DM_CACHE:-$HOME/.cache/dm}
 FOLDER=$CACHE/servers/$VERSION
-KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
+SCRIPTS=$(dirname "$(readlink -f "$0")")/../../.ci
 
 if [ "$VERSION" = mysql-9.7 ] && [ -n "${DM_STABLE_SERVERS:-}" ]; then
     echo "$VERSION comes from Debian's unstable suite: its tests belong in \`make test-all\` only" >&2
@@ -56,48 +56,29 @@ wrapper() {
     chmod +x "$FOLDER/$name"
 }
 
-installed_mariadb() {
-    if ! command -v mariadbd >/dev/null || ! command -v mariadb-install-db >/dev/null; then
-        echo "mariadbd is missing: installing mariadb-server by apt, because the tests run real servers" >&2
-        if [ ! -e /usr/sbin/policy-rc.d ]; then
-            printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-            chmod +x /usr/sbin/policy-rc.d
-            echo "wrote /usr/sbin/policy-rc.d so that no installed service starts by itself" >&2
-        fi
-        apt-get -qq update >&2
-        DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends mariadb-server >&2
-    fi
-    wrapper server mariadbd --no-defaults
-    wrapper binlog mariadb-binlog --no-defaults
-    mariadb-install-db --no-defaults --datadir="$FOLDER/data" --auth-root-authentication-method=normal \
-        --skip-test-db --skip-name-resolve --user="$(id -un)" --innodb-log-file-size=8M >"$FOLDER/install.log" 2>&1 ||
-        { cat "$FOLDER/install.log" >&2; exit 1; }
-}
+distribution_mariadb() {
+    "$SCRIPTS/tools" mariadb || exit 3
+    PATH=$CACHE/bin:$PATH:/usr/sbin
+    wrapper server "\"$(command -v mariadbd)\" --no-defaults"
+    wrapper binlog "\"$(command -v mariadb-binlog)\" --no-defaults"
 
-# The mirror from which this machine's apt takes Debian's main archive.
-own_mirror() {
-    # shellcheck disable=SC2016  # a field of apt, not a command
-    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1
+    found=$("$FOLDER/server" --version)
+    case $found in
+    *" 10.11."*) ;;
+    *) echo "$VERSION: some tests may fail with this distribution's version: $found" >&2 ;;
+    esac
+
+    mariadb-install-db --no-defaults --datadir="$FOLDER/data" --skip-test-db --skip-name-resolve \
+        --auth-root-authentication-method=normal --innodb-log-file-size=8M \
+        >"$FOLDER/install.log" 2>&1 || { cat "$FOLDER/install.log" >&2; exit 1; }
 }
 
 # unpacked SUITE PACKAGE…: into root/, and sets RUN to what a command line through the right loader begins with.
 unpacked() {
     suite=$1
     shift
-    command -v apt-get >/dev/null && [ -e "$KEYRING" ] || cannot "comes as packages of Debian, and this machine has no apt with Debian's keys"
-    echo "$VERSION is not there yet: unpacking it from Debian $suite into $FOLDER (about 65 MB to download)" >&2
-    mirror=${DM_DEBIAN_MIRROR:-$(own_mirror)}
-    [ -n "$mirror" ] || cannot "apt knows no mirror of Debian: run apt-get update, or set DM_DEBIAN_MIRROR"
-    apt=$FOLDER/apt
-    mkdir -p "$apt/lists/partial" "$apt/cache/archives/partial" "$apt/etc" "$FOLDER/root"
-    : >"$apt/status"
-    echo "deb [signed-by=$KEYRING] $mirror $suite main" >"$apt/sources.list"
-    private_apt update
-    private_apt install -y --download-only --no-install-recommends "$@"
-    for package in "$apt"/cache/archives/*.deb; do
-        dpkg-deb -x "$package" "$FOLDER/root"
-    done
-    rm -rf "$apt"
+    "$SCRIPTS/unpack" --from "$suite" "$FOLDER/root" "$@" || cannot "Debian $suite did not give it"
+
     # The loader and the libraries sit in different places in merged and unmerged packages.
     loader=
     for candidate in usr/lib/x86_64-linux-gnu usr/lib64 lib/x86_64-linux-gnu lib64 usr/lib/aarch64-linux-gnu usr/lib lib; do
@@ -111,24 +92,6 @@ unpacked() {
         libraries="$libraries\$HERE/root/$path:"
     done
     RUN="\"\$HERE/root/$loader\" --library-path \"${libraries%:}\""
-}
-
-private_apt() {
-    apt-get -qq \
-        -o Dir::State::Lists="$apt/lists" \
-        -o Dir::State::status="$apt/status" \
-        -o Dir::State="$apt" \
-        -o Dir::Cache="$apt/cache" \
-        -o Dir::Etc::SourceList="$apt/sources.list" \
-        -o Dir::Etc::SourceParts=/nonexistent \
-        -o Dir::Etc::Preferences=/nonexistent \
-        -o Dir::Etc::PreferencesParts=/nonexistent \
-        -o APT::Sandbox::User=root \
-        -o APT::Get::AllowUnauthenticated=false \
-        -o Acquire::Languages=none \
-        -o Acquire::IndexTargets::deb::Contents-deb::DefaultEnabled=false \
-        -o Debug::NoLocking=true \
-        "$@" >&2
 }
 
 # unpacked_mariadb SUITE NAME: older packages have `mysql` in the names of their files, newer ones `mariadb`.
@@ -189,7 +152,7 @@ initialised_mysql() {
 
 case $VERSION in
 mariadb-10.5) unpacked_mariadb bullseye mysql ;;
-mariadb-10.11) installed_mariadb ;;
+mariadb-10.11) distribution_mariadb ;;
 mariadb-11.8) unpacked_mariadb trixie mariadb ;;
 mysql-5.7) conda_mysql mysql=5.7.20 ;;
 mysql-8.0) conda_mysql mysql-server=8.0.33 mysql-client=8.0.33 ;;

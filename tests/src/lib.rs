@@ -39,6 +39,7 @@ pub mod rows;
 pub mod server;
 pub mod shard_state;
 pub mod subtask;
+pub mod tool;
 pub mod validated_task;
 pub mod wait;
 pub mod writer;

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 
-use super::{Part, process::want_programs};
+use super::Part;
 
 pub const SCHEMA: &str = "sbtest";
 pub const N_TABLES: u32 = 4;
@@ -73,7 +73,6 @@ impl Data {
         let data = Self { folder: cache()?, quick };
         let has = |wanted: &[Part]| parts.iter().any(|part| wanted.contains(part));
         if has(&[Part::Sync1, Part::Sync2, Part::Hot1, Part::Hot2, Part::Snapshot]) {
-            want_programs(&[("sysbench", "sysbench"), ("mydumper", "mydumper")])?;
             data.make("baseline", out, data.baseline_server()).await?;
         }
         for (wanted, load) in [(&[Part::Sync1, Part::Sync2], Load::Four), (&[Part::Hot1, Part::Hot2], Load::Hot)] {
@@ -177,9 +176,7 @@ async fn binlog_server() -> Result<Server> {
 
 /// The folder that keeps generated data between runs.
 pub(super) fn cache() -> Result<PathBuf> {
-    let cache = std::env::var_os("DM_CACHE").map(PathBuf::from);
-    let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache/dm"));
-    Ok(cache.or_else(home).context("find the cache folder: set DM_CACHE or HOME")?.join("bench-1"))
+    Ok(dm_tests::tool::cache()?.join("bench-1"))
 }
 
 /// A server as all of them are here: everything fits into memory, and the redo log does not make it wait.

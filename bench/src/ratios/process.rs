@@ -99,65 +99,9 @@ pub fn machine_cpu_seconds() -> (f64, f64) {
     ((all - idle) / 100.0, all / 100.0)
 }
 
-/// Where Debian's packages ask whether a service may start.
-const POLICY: &str = "/usr/sbin/policy-rc.d";
-
-/// Shell, after `policy=…`: packages that are installed from here to the end start no service of the system; measurements
-/// start their own.
-const WITHOUT_SERVICES: &str = r#"if [ ! -e "$policy" ]; then
-  trap 'rm -f "$policy"' EXIT
-  printf '#!/bin/sh\nexit 101\n' > "$policy" && chmod 755 "$policy"
-fi"#;
-
-/// Installs programs that only measurements need, by apt, when one is missing.
-///
-/// # Errors
-/// They cannot be installed: the text says how.
-pub fn want_programs(programs: &[(&str, &str)]) -> Result<()> {
-    let is_there = |program: &str| {
-        std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|at| at.join(program).is_file()))
-    };
-    let missing: Vec<&str> =
-        programs.iter().filter(|(program, _)| !is_there(program)).map(|(_, package)| *package).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let packages = missing.join(" ");
-    eprintln!("dm-bench: installing {packages}: measurements compare with them");
-    let command = format!(
-        "policy={POLICY}\n{WITHOUT_SERVICES}\nexport DEBIAN_FRONTEND=noninteractive\n\
-         apt-get -qq update && apt-get -qq install -y --no-install-recommends {packages}"
-    );
-    let output = std::process::Command::new("sh").args(["-c", &command]).output().context("run apt-get")?;
-    ensure!(
-        output.status.success(),
-        "{packages} cannot be installed; as root: apt-get install --no-install-recommends {packages}\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_service_may_start_while_packages_are_installed() {
-        let folder = tempfile::tempdir().unwrap();
-        let policy = folder.path().join("policy-rc.d");
-        let ask = || {
-            let command = format!("policy={}\n{WITHOUT_SERVICES}\n\"$policy\"; echo $?", policy.display());
-            let output = std::process::Command::new("sh").args(["-c", &command]).output().unwrap();
-            String::from_utf8_lossy(&output.stdout).into_owned()
-        };
-        assert_eq!(ask(), "101\n");
-        assert!(!policy.exists(), "it is taken away again");
-        // the machine's own is left alone
-        fs::write(&policy, "#!/bin/sh\nexit 0\n").unwrap();
-        fs::set_permissions(&policy, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-        assert_eq!(ask(), "0\n");
-        assert!(policy.exists());
-    }
 
     #[test]
     fn this_process_has_used_memory_and_some_time() {

@@ -3,7 +3,7 @@
 //! The monotonic clock stays correct, as on a machine whose time is changed. Processes read their file about once a
 //! second. If the library is not installed, a plan that changes clocks is refused.
 
-use std::{collections::BTreeSet, fs, path::{Path, PathBuf}, sync::Arc};
+use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc};
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -22,11 +22,15 @@ impl Clocks {
     /// # Errors
     /// libfaketime is not installed, or the folder cannot be created.
     pub fn new(folder: PathBuf) -> Result<Self> {
-        let library = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"]
+        let roots = [dm_tests::tool::cache()?.join("tools/faketime"), PathBuf::from("/")];
+        let folders = ["lib/x86_64-linux-gnu", "lib/aarch64-linux-gnu", "lib64", "lib"];
+        let library = roots
             .iter()
-            .map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1"))
+            .flat_map(|root| folders.map(|lib| root.join("usr").join(lib)))
+            .map(|lib| lib.join("faketime/libfaketimeMT.so.1"))
             .find(|path| path.exists())
-            .context("find libfaketime: apt-get install faketime")?;
+            .context("libfaketime is missing: run `make setup`")?;
+
         fs::create_dir_all(&folder).context("make a folder for clocks")?;
         Ok(Self { library, folder, jumped: Arc::default() })
     }

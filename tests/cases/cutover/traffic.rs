@@ -244,8 +244,8 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     );
     fs::write(shop.folder.path().join("haproxy.cfg"), config)?;
     let arguments = ["-db", "-f", "haproxy.cfg"].map(str::to_owned);
-    let _haproxy = Process::start(shop.folder.path(), "haproxy", "/usr/sbin/haproxy", &arguments, &[])
-        .context("start HAProxy, which .ci/setup installs")?;
+    let program = dm_tests::tool::find("haproxy")?;
+    let _haproxy = Process::start(shop.folder.path(), "haproxy", &program, &arguments, &[]).context("start HAProxy")?;
     let commands = ["pause", "switch", "resume"]
         .map(|name| format!("--{name}-command=HAPROXY_SOCKET=admin.sock '{RECIPE}' {name}"));
     let proxy =

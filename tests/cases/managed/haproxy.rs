@@ -52,8 +52,8 @@ impl HaProxy {
 
 async fn spawn(folder: &TempDir, port: u16) -> Result<Process> {
     let arguments = ["-db", "-f", "haproxy.cfg"].map(str::to_owned);
-    let process = Process::start(folder.path(), "haproxy", "/usr/sbin/haproxy", &arguments, &[])
-        .context("start HAProxy, which .ci/setup installs")?;
+    let program = dm_tests::tool::find("haproxy")?;
+    let process = Process::start(folder.path(), "haproxy", &program, &arguments, &[]).context("start HAProxy")?;
     wait::until("HAProxy", LIMIT, || async { Ok(TcpStream::connect(("127.0.0.1", port)).await.ok()) }).await?;
     Ok(process)
 }

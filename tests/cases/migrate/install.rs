@@ -10,8 +10,8 @@ use crate::migrate::fixture::LIMIT;
 const SCRIPT: &str = r#"
     "$1" "$2" prefix
     PATH=$PWD/prefix/bin:$PATH:/usr/sbin
-    mount -t tmpfs empty "${DM_CACHE:-$HOME/.cache/dm}"
     ip link set lo up
+    mount -t tmpfs empty "${DM_CACHE:-$HOME/.cache/dm}"
     for program in dmctl dm-master dm-worker dm-proxy; do $program --version; done
     dmctl list-member 2>&1 | grep 'no dm-master answers at 127.0.0.1:8261'
     dm-master >master.log 2>&1 &

@@ -9,8 +9,12 @@ trap 'rm -rf "$work"' EXIT
 
 for program; do
   path=$(command -v "$program")
+  # A wrapper of .ci/tools sets the path of the libraries, and ends with `exec PROGRAM`.
+  if [ "$(head -c 2 "$path")" = '#!' ]; then eval "$(sed 's/^exec \(.*\) "$@"$/path=\1/' "$path")"; fi
   install -D -t "$work/root/usr/bin" "$path"
-  for library in $(ldd "$path" | awk '{ print $2 == "=>" ? $3 : $1 }' | grep ^/); do install -D "$library" "$work/root$library"; done
+  for library in $(ldd "$path" | awk '{ print $2 == "=>" ? $3 : $1 }' | grep ^/); do
+    install -D "$library" "$work/root${library#*/tools/"$program"}"
+  done
 done
 cd "$work"
 tar -C root -cf layer.tar .

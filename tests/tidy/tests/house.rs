@@ -146,6 +146,12 @@ fn make_describes_every_target() {
 }
 
 #[test]
+fn setup_harms_nothing() {
+    let output = Command::new(root().join("tests/deploy/setup.sh")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 fn a_release_requires_the_advisory_check() {
     let output = Command::new(root().join("tests/deploy/advisories.sh")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

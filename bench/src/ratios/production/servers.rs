@@ -15,7 +15,6 @@ use tokio::process::Command;
 use super::{LIMIT, spirit::Spirit};
 use crate::ratios::{
     data::{self, N_TABLES, SCHEMA},
-    process::want_programs,
 };
 
 /// The columns of sysbench's tables.
@@ -41,7 +40,6 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) async fn start(is_quick: bool, out: &mut dyn Write) -> Result<Self> {
-        want_programs(&[("sysbench", "sysbench"), ("mydumper", "mydumper")])?;
         let size = if is_quick {
             Size { n_table_rows: 75_000, n_transactions: 10_000, buffer_pool_mb: 32 }
         } else {

@@ -17,11 +17,10 @@ use super::{Deployment, Pair, mirror};
 use crate::ratios::{
     Options,
     measurements::{Goal, Series, Verdicts},
-    process::{cpu_seconds_during, forget_peak, peak_mb, want_programs},
+    process::{cpu_seconds_during, forget_peak, peak_mb},
     production::baseline,
 };
 
-const HAPROXY: &str = "/usr/sbin/haproxy";
 /// Names and sysbench's arguments. Each event is one query; a large result has 5,000 rows (600 kB) on average.
 const WORKLOADS: [(&str, &str); 3] = [
     ("prepared point selects", "oltp_point_select --threads=16"),
@@ -37,7 +36,6 @@ const N_IDLE: u32 = 3_000;
 /// # Errors
 /// A program or a query fails.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
-    want_programs(&[("sysbench", "sysbench"), (HAPROXY, "haproxy")])?;
     let deployment = Box::pin(Deployment::start(Pair::Mariadb)).await?;
     let [source, target] = &deployment.servers;
     writeln!(out, "dm-proxy in front of {}", source.version())?;
@@ -99,7 +97,8 @@ async fn throughput(
          bind 127.0.0.1:{port}\n server source 127.0.0.1:{server_port}\n"
     );
     std::fs::write(folder.join("haproxy.cfg"), config)?;
-    let haproxy = Process::start(folder, "haproxy", HAPROXY, &["-f", "haproxy.cfg"].map(str::to_owned), &[])?;
+    let program = dm_tests::tool::find("haproxy")?;
+    let haproxy = Process::start(folder, "haproxy", &program, &["-f", "haproxy.cfg"].map(str::to_owned), &[])?;
     let listens = || async { Ok(Some(TcpStream::connect(("127.0.0.1", port)).await?)) };
     wait::until("HAProxy", Duration::from_secs(60), listens).await.with_context(|| haproxy.log_tail(20))?;
     let earlier = start_baseline(deployment).await?;
