@@ -1,6 +1,6 @@
 //! A temporary S3 server: SeaweedFS from conda-forge, with one bucket and one user.
 //!
-//! A test that uses it has `on_s3` in its name, so that `tests/run` can skip it on a machine without micromamba.
+//! A test that uses it has `on_s3` in its name. `make test` runs none, because they need conda.
 
 use std::{fs, process::Command, time::Duration};
 
