@@ -7,7 +7,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let watched = if env::var("PROFILE")? == "release" { "../docs" } else { "../docs/SUMMARY.md" };
     println!("cargo::rerun-if-changed={watched}");
     let docs = Path::new("../docs");
-    let (mut pages, mut paths) = (Vec::new(), vec![docs.to_owned()]);
+    let mut pages = Vec::new();
+    let mut paths = vec![docs.to_owned()];
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             for entry in fs::read_dir(path)? {

@@ -140,7 +140,8 @@ pub struct Pace {
 impl Pace {
     /// Rows per second of this thread's CPU time of `work`, which does some and tells how many, in one repetition.
     fn rows_per_second(self, mut work: impl FnMut() -> Result<u64>) -> Result<f64> {
-        let (begun, before) = (Instant::now(), process::thread_cpu_seconds()?);
+        let begun = Instant::now();
+        let before = process::thread_cpu_seconds()?;
         let mut n_rows = 0;
         while begun.elapsed() < self.repetition {
             n_rows += work()?;

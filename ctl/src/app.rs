@@ -115,7 +115,8 @@ fn global_heading(option: clap::Arg) -> clap::Arg {
 
 /// Long options of all commands, and of these the switches, which take no value.
 fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>) {
-    let (mut all, mut switches) = (BTreeSet::new(), BTreeSet::new());
+    let mut all = BTreeSet::new();
+    let mut switches = BTreeSet::new();
     for argument in command.get_arguments() {
         let Some(name) = argument.get_long() else { continue };
         all.insert(name.to_owned());

@@ -99,7 +99,8 @@ mod tests {
     #[tokio::test]
     async fn a_dead_and_a_hung_address_keep_nobody_from_the_living() {
         let listener = listen("127.0.0.1:0").await.unwrap();
-        let (addr, shutdown) = (listener.local_addr().unwrap().to_string(), Shutdown::new());
+        let addr = listener.local_addr().unwrap().to_string();
+        let shutdown = Shutdown::new();
         tokio::spawn(serve(listener, status_routes(Metrics::new()), shutdown.clone()));
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addrs = ["127.0.0.1:1".to_owned(), hung.local_addr().unwrap().to_string(), addr];
@@ -112,7 +113,8 @@ mod tests {
     async fn when_nobody_answers_each_is_named_in_order() {
         let addrs = ["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()];
         let text = connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.unwrap_err().to_string();
-        let (first, second) = (text.rfind("127.0.0.1:1:").or(text.rfind("127.0.0.1:1")), text.rfind("127.0.0.1:2"));
+        let first = text.rfind("127.0.0.1:1:").or(text.rfind("127.0.0.1:1"));
+        let second = text.rfind("127.0.0.1:2");
         assert!(text.starts_with("can't connect to 127.0.0.1:1,127.0.0.1:2: ") && first < second, "{text}");
     }
 }

@@ -223,7 +223,8 @@ async fn repeat<Q: Clone, A>(
     transient_error: fn(&Retries, &Attempt<A>) -> Option<String>,
 ) -> Result<A> {
     let mut master = connect(globals).await?;
-    let (mut retries, mut rotated) = (Retries::new(globals.rpc_timeout), globals.clone());
+    let mut retries = Retries::new(globals.rpc_timeout);
+    let mut rotated = globals.clone();
     loop {
         let attempt = send(&mut master, request.clone()).await;
         let Some(error) = transient_error(&retries, &attempt) else { return rpc(attempt) };

@@ -50,7 +50,8 @@ pub(crate) fn grouped(dmctl: Command) -> Command {
     for (title, names) in GROUPS {
         let _infallible = writeln!(template, "\n{title}:");
         for command in names.iter().filter_map(|name| dmctl.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             let _infallible = writeln!(template, "  {name:<16}  {about}");
         }
     }

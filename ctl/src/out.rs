@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_duplicated_pipe_is_the_same_file() {
-        let ((_, pipe), (_, other)) = (io::pipe().unwrap(), io::pipe().unwrap());
+        let (_, pipe) = io::pipe().unwrap();
+        let (_, other) = io::pipe().unwrap();
         assert!(is_same_file(pipe.as_fd(), pipe.try_clone().unwrap().as_fd()));
         assert!(!is_same_file(pipe.as_fd(), other.as_fd()));
     }

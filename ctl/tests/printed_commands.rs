@@ -34,7 +34,8 @@ fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
     let problem = match dmctl.try_get_matches_from_mut(words) {
         // Unknown commands are parsed, so that dmctl can suggest another.
         Ok(matches) => {
-            let (mut command, mut matches) = (&*dmctl, &matches);
+            let mut command = &*dmctl;
+            let mut matches = &matches;
             loop {
                 let (name, inner) = matches.subcommand().filter(|(name, _)| *name != ANY)?;
                 let Some(known) = command.find_subcommand(name) else { break format!("unknown command {name}") };
@@ -98,7 +99,8 @@ fn mistakes_are_found() {
 
 #[test]
 fn every_command_in_a_text_is_valid() {
-    let (mut dmctl, mut texts) = (dmctl::command(), Vec::new());
+    let mut dmctl = dmctl::command();
+    let mut texts = Vec::new();
     for folder in ["core", "ctl", "cutover", "demo", "master", "proxy", "worker", "docs/reference/causes"] {
         read_texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut texts);
     }
@@ -162,7 +164,8 @@ fn every_command_in_the_timeline_is_valid() {
     );
     methods.extend([["OperateSource", "operate_source"], ["OperateLeader", "operate_leader"]]);
     assert!(methods.len() > 30);
-    let (mut dmctl, mut rejected) = (dmctl::command(), Vec::new());
+    let mut dmctl = dmctl::command();
+    let mut rejected = Vec::new();
     for [name, method] in methods {
         let input = service.methods().find(|it| it.name() == name).unwrap().input();
         let (ops, fields): (Vec<_>, Vec<_>) = samples(&input).into_iter().partition(|it| it.0.name() == "op");

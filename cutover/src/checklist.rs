@@ -125,7 +125,8 @@ pub async fn review(
 
 /// The shell command that runs a script in the target, from the folder in which dmctl saves it.
 fn script_command(migration: &Migration, script: &str) -> String {
-    let (server, file) = (&migration.target.servers()[0], format!("{}-{script}.sql", migration.task));
+    let server = &migration.target.servers()[0];
+    let file = format!("{}-{script}.sql", migration.task);
     format!("mysql --binary-mode -h {} -P {} -u root -p < {}", shell_word(&server.host), server.port, shell_word(&file))
 }
 

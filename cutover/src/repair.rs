@@ -116,7 +116,8 @@ impl Repair {
         let baseline: BTreeSet<String> = recorded.baseline.lines().map(str::to_owned).collect();
         let mut findings = definitions.findings(migration, &baseline);
 
-        let (source, tables) = (former_source(migration), definitions.tables().to_vec());
+        let source = former_source(migration);
+        let tables = definitions.tables().to_vec();
         let triggers: Vec<Program> =
             recorded.programs.iter().filter(|program| program.role == Role::SourceTrigger).cloned().collect();
         findings.extend(readiness::of_tables(migration, &inventory, &baseline, consented));
@@ -126,7 +127,8 @@ impl Repair {
         let mut strays = StrayWrites::since(source, recorded.point, without_transactions(&inventory));
         let written = Box::pin(stray_writes(source, &mut strays)).await?;
         findings.extend(written.iter().map(|problem| Finding::of_loss(problem, consented)));
-        let (differences, ends_in_2038) = (definitions.differences(), definitions.ends_in_2038());
+        let differences = definitions.differences();
+        let ends_in_2038 = definitions.ends_in_2038();
         Ok(Self { findings, tables, ends_in_2038, triggers, differences, strays })
     }
 
@@ -196,7 +198,8 @@ impl Repair {
         session: &mut Inspector,
         worker: &impl Worker,
     ) -> Result<Tally> {
-        let (tables, differences) = (self.tables.clone(), self.differences.clone());
+        let tables = self.tables.clone();
+        let differences = self.differences.clone();
         let unchanged = async {
             let inventory = Box::pin(Inventory::read(migration)).await?;
             let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
@@ -253,7 +256,8 @@ fn former_source(migration: &Migration) -> &Source {
 
 /// The writes since the last look.
 async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Vec<RepairProblem>> {
-    let (server, since) = (source.side(), strays.position().clone());
+    let server = source.side();
+    let since = strays.position().clone();
     let Strays { last, has_gap } = strays.look(source).await?;
     let gone = has_gap.then(|| RepairProblem::BinlogGone { server: source.side(), since: since.clone() });
     let written =

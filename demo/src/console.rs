@@ -75,7 +75,8 @@ impl Drop for Console {
 fn print(messages: &Receiver<Message>, mut out: impl Write, spinner: &ProgressBar) {
     let begun = Instant::now();
     let stamped = |text: &str| format!("{:>4}s  {}", begun.elapsed().as_secs(), text.replace('\n', "\n       "));
-    let (mut printed_at, mut n_steps) = (begun, 0);
+    let mut printed_at = begun;
+    let mut n_steps = 0;
     loop {
         let text = match messages.recv_timeout(TICK) {
             Ok(Message::Step(title)) => {

@@ -252,7 +252,8 @@ impl Environment {
     pub fn keep(mut self) -> Result<String> {
         let folder = self.folder().to_owned();
         let mut text = String::new();
-        let (mut pids, mut folders) = (Vec::new(), vec![folder.display().to_string()]);
+        let mut pids = Vec::new();
+        let mut folders = vec![folder.display().to_string()];
         let cluster = self.cluster.as_mut().context("find the cluster")?;
         let dmctl =
             format!("{} --master-addr={}", process::binary("dmctl")?.display(), cluster.master_addrs().join(","));

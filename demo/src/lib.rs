@@ -172,7 +172,8 @@ async fn prove(env: &Environment, console: &Console) -> Result<ProofResult> {
     console.step("Trace every change through the binlogs of all three servers");
     console.status("reading the binlogs with mariadb-binlog; a million rows take some minutes");
     let proof = env.prove().await?;
-    let (n_copied, n_changes) = (human::count(proof.n_copied), human::count(proof.n_changes));
+    let n_copied = human::count(proof.n_copied);
+    let n_changes = human::count(proof.n_changes);
     console.line(format!("Traced {n_copied} copied rows and {n_changes} row changes."));
     Ok(proof)
 }

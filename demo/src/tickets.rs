@@ -57,7 +57,9 @@ pub(crate) async fn install(source: &Server) -> Result<()> {
 impl Application {
     /// Returns when every client has a user variable and a prepared statement, and has sold a ticket with them.
     pub(crate) async fn start(proxy: &Proxy) -> Result<Self> {
-        let (mut clients, is_finishing, begun) = (JoinSet::new(), watch::Sender::new(false), Instant::now());
+        let mut clients = JoinSet::new();
+        let is_finishing = watch::Sender::new(false);
+        let begun = Instant::now();
         for id in 0..N_CLIENTS {
             let opts = proxy.opts_as("app", "app").db_name(Some("tickets")).init(vec![format!("SET @client = {id}")]);
             let conn = Conn::new(opts).await.context("connect to dm-proxy")?;
@@ -91,7 +93,8 @@ struct Client {
 
 impl Client {
     async fn run(mut self, first_turn: Instant, is_finishing: watch::Receiver<bool>) -> Experience {
-        let (mut turns, mut n_left) = (interval_at(first_turn, PACE), N_LAST_SALES);
+        let mut turns = interval_at(first_turn, PACE);
+        let mut n_left = N_LAST_SALES;
         turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
         while n_left > 0 && self.seen.errors.is_empty() {
             turns.tick().await;

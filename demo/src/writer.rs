@@ -239,10 +239,13 @@ impl Script {
         self.counts.n_inserts += 1;
         let shard = self.some_shard();
         let id = self.fresh_id(shard);
-        let (customer, note) = (self.text(), self.text());
+        let customer = self.text();
+        let note = self.text();
         let random = &mut self.random;
-        let (amount, state) = (random.random_range(-9_999_999..9_999_999), random.random_range(1..=4));
-        let (weight, token): (f64, u128) = (random.random_range(-1e9..1e9), random.random());
+        let amount = random.random_range(-9_999_999..9_999_999);
+        let state = random.random_range(1..=4);
+        let weight: f64 = random.random_range(-1e9..1e9);
+        let token: u128 = random.random();
         let attributes = format!("'{{\"by\": \"writer\", \"n\": {id}}}', ");
         let attributes = if self.has(shard, Alter::DropAttributes) { "" } else { &attributes };
         let priority = if self.has(shard, Alter::AddPriority) { ", 1" } else { "" };

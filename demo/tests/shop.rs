@@ -49,7 +49,8 @@ fn value_literal(value: &Value) -> String {
 /// Uses the test kit's comparison, on which the fault-injection tests rely.
 async fn compare(env: &Environment) -> Result<Differences> {
     let target = |table| TableAt::new(env.target().root_opts(), "shop", table);
-    let (mut orders, mut events) = (Vec::new(), Vec::new());
+    let mut orders = Vec::new();
+    let mut events = Vec::new();
     for shop in &SHOPS {
         let opts = env.source(shop)?.root_opts();
         orders.extend(shop.shards.map(|shard| TableAt::new(opts.clone(), shop.schema, format!("orders_{shard}"))));

@@ -79,7 +79,8 @@ impl Caller {
     /// # Errors
     /// The caller may not, or no longer, be a proxy of `task`.
     pub(crate) fn require_proxy(&self, context: &Context, task: &str) -> Result<(), Error> {
-        let (state, opposite) = (context.cluster.local(), reverse_name(task));
+        let state = context.cluster.local();
+        let opposite = reverse_name(task);
         let decision =
             context.access.policy(&state).require_proxy(&self.client.identity, self.grant.as_ref(), [task, &opposite]);
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)

@@ -218,7 +218,8 @@ impl RunningMaster {
             options.config_text.clone(),
             options.traffic.clone(),
         );
-        let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
+        let duties = Tasks::new();
+        let stop_duties = CancellationToken::new();
         {
             // A cutover parses task files and compares schemas, which must not delay a lease.
             let _entered = lanes.runtime(Lane::Urgent).enter();

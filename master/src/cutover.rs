@@ -71,14 +71,16 @@ pub(crate) async fn wind_down(context: &Context) {
 }
 
 async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
-    let (mut applied, mut drivers, mut driven) =
-        (leading.cluster.node().revision(), FuturesUnordered::new(), BTreeSet::new());
+    let mut applied = leading.cluster.node().revision();
+    let mut drivers = FuturesUnordered::new();
+    let mut driven = BTreeSet::new();
     loop {
         applied.borrow_and_update();
         leading.statements.retain(|task| leading.cluster.local().task(task).is_some());
         leading.mirrors.retain(|task| leading.cluster.local().task(task).is_some());
         for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover)) {
-            let (record, id) = (Arc::clone(record), record.cutover.id);
+            let id = record.cutover.id;
+            let record = Arc::clone(record);
             if driven.insert(id) {
                 drivers.push(async move {
                     Box::pin(driver::drive(context, leading, &record)).await;

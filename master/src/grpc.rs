@@ -169,7 +169,8 @@ macro_rules! query {
 macro_rules! on_leader {
     ($is_audited:literal, $self:ident, $request:ident, $rpc:expr, $name:ident, $method:ident, $handler:path) => {{
         let (metadata, extensions, request) = $request.into_parts();
-        let (caller, method) = (Caller::of(&extensions), stringify!($method));
+        let caller = Caller::of(&extensions);
+        let method = stringify!($method);
         if $is_audited {
             audit::admit(&$self.context, &caller, $rpc, method, &request)?;
         } else {

@@ -397,7 +397,8 @@ mod tests {
 
     #[test]
     fn cpu_usage_is_a_gauge_under_its_name_in_dm() {
-        let (metrics, master) = (Metrics::new(), MasterMetrics::default());
+        let metrics = Metrics::new();
+        let master = MasterMetrics::default();
         master.register(&metrics);
         // a process that has worked since the meter began
         let begun = cpu_time();

@@ -101,7 +101,9 @@ pub fn start(flags: &Flags) -> Result<()> {
 }
 
 async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
-    let (shutdown, tasks, view) = (Shutdown::on_signals()?, Tasks::new(), watch::Sender::<View>::default());
+    let shutdown = Shutdown::on_signals()?;
+    let tasks = Tasks::new();
+    let view = watch::Sender::<View>::default();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let authenticator = Authenticator::new(client_tls(flags)?)?;
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
@@ -111,7 +113,9 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let tls = cluster_tls(flags)?;
     let Ports { application: listener, status: status_listener, is_successor } = open_ports(flags, store).await?;
     let offer = Offer::new(&listener, status_listener.as_ref())?;
-    let (addr, registry, seen) = (listener.local_addr()?, Metrics::new(), view.subscribe());
+    let addr = listener.local_addr()?;
+    let registry = Metrics::new();
+    let seen = view.subscribe();
     metrics::register(&registry, view.subscribe());
     let readiness = move || seen.borrow().readiness();
     let routes = serve::status_routes(registry).merge(probes::routes(shutdown.clone(), readiness));
@@ -155,7 +159,8 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         store.outlast_predecessor().await;
         leader.follow(&servers, &orders, &view).await
     };
-    let (replaced, mut serving) = (service.replaced(), service.run(shutdown.drain.clone()));
+    let replaced = service.replaced();
+    let mut serving = service.run(shutdown.drain.clone());
     // One task polls all of these, so the gatekeeper reports and stores nothing after the offer is taken.
     let end = tokio::select! {
         biased;
@@ -257,7 +262,9 @@ async fn first_side(
 }
 
 fn start_logging(flags: &Flags) -> Result<()> {
-    let (log_level, log_file, log_format) = (flags.log_level.clone(), flags.log_file.clone(), flags.log_format.clone());
+    let log_level = flags.log_level.clone();
+    let log_file = flags.log_file.clone();
+    let log_format = flags.log_format.clone();
     let log = RawLog { log_level, log_file, log_format, log_rotate: None }.finish()?;
     Ok(telemetry::start(&telemetry::LogOptions {
         level: log.level.as_str().to_owned(),
@@ -290,7 +297,9 @@ fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
     if let Some(fingerprint) = flags.master_fingerprint {
         return Ok(Some(Tls::pinned_client(fingerprint)));
     }
-    let (ssl_ca, ssl_cert, ssl_key) = (flags.ssl_ca.clone(), flags.ssl_cert.clone(), flags.ssl_key.clone());
+    let ssl_ca = flags.ssl_ca.clone();
+    let ssl_cert = flags.ssl_cert.clone();
+    let ssl_key = flags.ssl_key.clone();
     let paths = RawTls { ssl_ca, ssl_cert, ssl_key, cert_allowed_cn: None }.finish()?;
     let tls = paths.map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(PemFiles { ca, cert, key, allowed_cn }));
     tls.transpose().context("set up TLS to the masters")

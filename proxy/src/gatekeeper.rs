@@ -71,7 +71,8 @@ impl Gatekeeper {
         view: watch::Sender<View>,
         drain: CancellationToken,
     ) -> Self {
-        let (gate, outcome) = (Gate::default(), Report::default());
+        let gate = Gate::default();
+        let outcome = Report::default();
         let mut keeper = Self { gate, side, welcome: None, respondent, holding: None, outcome, view, drain };
         if let Some(directive) = resumed {
             keeper.on_directive(directive).await;
@@ -152,7 +153,8 @@ impl Gatekeeper {
     }
 
     fn publish(&mut self) {
-        let (new, old) = (self.gate.status(), self.view.borrow().status);
+        let new = self.gate.status();
+        let old = self.view.borrow().status;
         let status = if self.side.update(new) { new } else { old };
         let counters = self.respondent.sessions.counters();
         let sessions = counters.n_sessions.try_into().unwrap_or(u32::MAX);

@@ -138,7 +138,8 @@ fn send(successor: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
 }
 
 fn receive(predecessor: &UnixStream) -> io::Result<Option<Inheritance>> {
-    let (mut space, mut byte) = ([MaybeUninit::uninit(); CONTROL_BYTES], [0]);
+    let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
+    let mut byte = [0];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let n_bytes = recvmsg(predecessor, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
     let mut listeners = Vec::new();

@@ -67,7 +67,8 @@ struct Stream {
 impl Leader {
     pub(crate) fn new(hello: Hello, flags: &Flags, tls: Option<Tls>, bearer: Bearer) -> Self {
         let dialer = Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
-        let (masters, token_file) = (flags.master_addr.clone(), flags.token_file.clone());
+        let masters = flags.master_addr.clone();
+        let token_file = flags.token_file.clone();
         Self {
             hello,
             configured: masters.clone(),
@@ -121,7 +122,8 @@ impl Leader {
     /// Tries the next master, and the leader that it names.
     async fn try_next(&mut self, reach_by: Instant) -> Result<Option<Welcome>> {
         self.masters.rotate_left(1);
-        let (mut addr, mut is_hinted) = (self.masters.last().cloned().unwrap_or_default(), false);
+        let mut addr = self.masters.last().cloned().unwrap_or_default();
+        let mut is_hinted = false;
         let (reason, is_permanent) = loop {
             match timeout(SILENCE, self.open(&addr, reach_by)).await {
                 Ok(Ok((Down::Welcome(welcome), stream))) => {
@@ -169,7 +171,8 @@ impl Leader {
             let welcomed = self.attach().await.and_then(|welcome| {
                 let new = Servers::decode(welcome.clone())?;
                 for side in [Side::Source, Side::Target] {
-                    let (old, new) = (servers.address(side), new.address(side));
+                    let old = servers.address(side);
+                    let new = new.address(side);
                     ensure!(old == new, "the task's {} is {new} instead of {old}", side.as_str());
                 }
                 Ok(welcome)

@@ -31,8 +31,8 @@ impl Collector for ProxyCollector {
         ] {
             ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
-        let (sides, side) =
-            ([Side::Source, Side::Target].map(Side::as_str), status.directive.map(|it| it.side.as_str()));
+        let sides = [Side::Source, Side::Target].map(Side::as_str);
+        let side = status.directive.map(|it| it.side.as_str());
         for (name, help, label, values, current) in [
             ("proxy_side", "1 for the server that is the primary", "side", &sides[..], side),
             ("proxy_state", "1 for the state that list-member shows", "state", &STATES[..], Some(status.as_str())),

@@ -68,12 +68,14 @@ impl Recorder for SessionRecorder {
             self.settings = Settings::default();
             return;
         }
-        let (sql, database) = (statement.sql(), session.database().unwrap_or_default());
+        let sql = statement.sql();
+        let database = session.database().unwrap_or_default();
         let text = sql.as_deref().unwrap_or_default();
         if statement.is_set {
             self.settings.apply(&String::from_utf8_lossy(text));
         }
-        let (shape, Recording { sampler, queue }) = (Shape::of(database, &self.settings, text), &self.recording);
+        let shape = Shape::of(database, &self.settings, text);
+        let Recording { sampler, queue } = &self.recording;
         sampler.lock().on_call(shape, |n_calls| {
             let Ok(slot) = queue.try_reserve() else { return false };
             slot.send(Job::Record { database: database.to_vec(), settings: self.settings.clone(), sql, n_calls });
@@ -83,7 +85,8 @@ impl Recorder for SessionRecorder {
 }
 
 fn work(mut jobs: mpsc::Receiver<Job>, follows_restart: bool) {
-    let (mut workload, started_at) = (Workload::default(), Instant::now());
+    let mut workload = Workload::default();
+    let started_at = Instant::now();
     while let Some(job) = jobs.blocking_recv() {
         match job {
             Job::Record { sql: None, n_calls, .. } => workload.omit(n_calls),

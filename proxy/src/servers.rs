@@ -38,7 +38,8 @@ impl Servers {
     /// The source and the target. A certificate is verified as the task verifies it.
     pub(crate) fn for_sessions(&self, flags: &Flags) -> Result<[Server; 2]> {
         let server = |side| {
-            let (given, unverified) = (&self.server(side).tls, TlsConfig { skip_verify: true, ..TlsConfig::default() });
+            let given = &self.server(side).tls;
+            let unverified = TlsConfig { skip_verify: true, ..TlsConfig::default() };
             let config = dm_mysql::tls::client_config(&given.as_ref().map_or(unverified, tls_config))?;
             let tls = match given {
                 _ if flags.always_encrypt => ServerTls::Always(config),

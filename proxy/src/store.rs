@@ -236,7 +236,8 @@ mod tests {
     #[test]
     fn a_hold_is_reported_only_once_the_side_is_deleted() {
         let folder = tempfile::tempdir().unwrap();
-        let (store, file) = (Arc::new(Store::at(folder.path().into()).unwrap()), folder.path().join(SIDE_FILE));
+        let store = Arc::new(Store::at(folder.path().into()).unwrap());
+        let file = folder.path().join(SIDE_FILE);
         let welcome = Welcome { cluster_id: "c".to_owned(), ..Welcome::default() };
         let mut writer = SideWriter::new(store.clone(), welcome.clone());
         assert!(writer.update(status(Phase::Forwarding)));

@@ -178,7 +178,8 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> {
     let set = ReplicaSet::start(ServerKind::MariaDb, Version::TIDB, "").await?;
-    let (target, stranger) = (set.target.port(), Server::start(Version::TIDB, ServerOptions::default()).await?);
+    let target = set.target.port();
+    let stranger = Server::start(Version::TIDB, ServerOptions::default()).await?;
     is_refused(&set.with_task("start-task", &[target, stranger.port()]).await?, "one TiDB cluster")?;
     let first = Middleman::start(target).await?;
     set.migrate(&[first.port(), target]).await?;

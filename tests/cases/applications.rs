@@ -98,7 +98,8 @@ async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize
     })
     .await?;
     let broken = differences(&expected, app.outcomes("try", target).await?);
-    let (mut missed, mut needless) = (Vec::new(), Vec::new());
+    let mut missed = Vec::new();
+    let mut needless = Vec::new();
     for action in expected.keys() {
         let log = application::log_of(action, &log)?;
         let check = migration.check(Some(&log)).await?;

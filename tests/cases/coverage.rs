@@ -202,13 +202,16 @@ async fn select(conn: &mut Conn, dump: &TableDump, chunk: &Chunk) -> Result<Vec<
 
 /// By row number: the condition under which an inserted row is covered.
 fn conditions(locator: &std::sync::Arc<Locator>, binlog: &[u8], flavor: Flavor) -> Result<BTreeMap<i64, Vec<u8>>> {
-    let (mut decoder, mut tables, mut rest, mut found) =
-        (Decoder::new(flavor), Tables::new(), &binlog[4..], BTreeMap::new());
+    let mut decoder = Decoder::new(flavor);
+    let mut tables = Tables::new();
+    let mut rest = &binlog[4..];
+    let mut found = BTreeMap::new();
     while let Some(n_bytes) = event_len(rest)? {
         match decoder.decode(&rest[..n_bytes])?.body {
             Body::TableMap(map) => drop(tables.learn(&map)?),
             Body::Rows(rows) => {
-                let (mut reader, mut row) = (rows.reader(&tables.get(rows.table_id)?.plan)?, Vec::new());
+                let mut reader = rows.reader(&tables.get(rows.table_id)?.plan)?;
+                let mut row = Vec::new();
                 while reader.next(&mut Vec::new(), &mut row)? {
                     let Value::Int { value, .. } = row[0] else { bail!("no row number") };
                     let sql = match locator.place(&row)? {

@@ -91,7 +91,9 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
     sides.source.execute_as_root(&[&format!("SET GLOBAL {variable} = ON")]).await?;
     sides.in_target(&APPLICATION).await?;
 
-    let (migration, worker, mut repair) = (&cutover.migration, &cutover.worker, cutover.plan(&[]).await?);
+    let migration = &cutover.migration;
+    let worker = &cutover.worker;
+    let mut repair = cutover.plan(&[]).await?;
     let measured = ok(Box::pin(repair.measure(migration, worker)).await)?.tally;
     ensure!(changes(measured) == [9, 5, 5] && measured.n_compared == 22, "{measured}");
     let mut session = cutover.begin(&repair).await?;

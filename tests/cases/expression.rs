@@ -127,7 +127,8 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     ] {
         judge.query_drop(statement).await?;
     }
-    let (mut differences, mut n_dropped) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut n_dropped = 0;
     for (idx, text) in expressions.iter().enumerate() {
         let verdicts: Vec<(usize, Option<bool>)> =
             judge.query(format!("SELECT id, {text} FROM judged.t")).await.with_context(|| text.clone())?;
@@ -186,7 +187,8 @@ async fn equal_characters(pair: &Pair) -> Result<()> {
         let weights: Vec<(String, String)> = pair.source.session().await?.query(sql).await?;
         ensure!(weights.len() > 100, "{collation}");
         let fold = fold_of_collation(collation, None, Dialect::MySql);
-        let (mut by_key, mut by_weight) = (BTreeMap::new(), BTreeMap::new());
+        let mut by_key = BTreeMap::new();
+        let mut by_weight = BTreeMap::new();
         let mut wrong = String::new();
         for (text, weight) in &weights {
             let mut key = Vec::new();

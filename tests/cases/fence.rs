@@ -567,7 +567,8 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
     assert!(bench.own(1).await?.insert(1).await.is_committed());
     let mut conn = bench.server.connect().await?;
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET row_crc = NULL").await?;
-    let (earlier, later) = (bench.target(2), bench.target(3));
+    let earlier = bench.target(2);
+    let later = bench.target(3);
     let (_, later) = tokio::join!(take_over(&earlier, OPTIONS), take_over(&later, OPTIONS));
     assert_eq!(later?.taken.resume.committed_above.to_string(), "1");
     let mut owner = bench.own(4).await?;

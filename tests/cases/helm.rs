@@ -22,7 +22,8 @@ fn a_password_secret_can_be_combined_with_other_password_directories() -> Result
 
 #[test]
 fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
-    let (shell, render) = (Shell::new()?, "helm template \"$CHART\" -f \"$CASE/values.yaml\"");
+    let shell = Shell::new()?;
+    let render = "helm template \"$CHART\" -f \"$CASE/values.yaml\"";
     assert!(!shell.run(render)?.contains("dm-proxy"));
     let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b,proxy.tokenSecret=c,\
                   tls.proxySecret=dm-proxy-tls,clusterTokenSecret=dm-members";

@@ -163,7 +163,8 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         assert!(impostor.wait_rejected().await.contains("[code=46003"));
 
         // the same name and address while the first process is alive
-        let (mut alive, mut n_twins) = (worker, 0);
+        let mut alive = worker;
+        let mut n_twins = 0;
         let twin = loop {
             n_twins += 1;
             let twin = start_worker(FakeWorker::hello("w1", &format!("twin{n_twins}")), &masters);
@@ -276,7 +277,9 @@ async fn a_follower_waits_for_the_status_of_a_busy_leader() {
 /// The path `/package.Service/Method` of every method in a protocol file.
 fn methods(file: &str) -> Vec<String> {
     let word = |line: &str, at: usize| line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned();
-    let (mut package, mut service, mut methods) = (String::new(), String::new(), Vec::new());
+    let mut package = String::new();
+    let mut service = String::new();
+    let mut methods = Vec::new();
     for line in file.lines().map(str::trim_start) {
         if line.starts_with("package ") {
             package = word(line, 1);

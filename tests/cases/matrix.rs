@@ -30,7 +30,8 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn a_drawn_cell_is_found_among_all() {
     for seed in 1..20 {
         let text = |cells: Vec<Cell>| cells.iter().map(ToString::to_string).collect::<std::collections::BTreeSet<_>>();
-        let (drawn, all) = (text(cell::cells(seed, false)), text(cell::cells(seed, true)));
+        let drawn = text(cell::cells(seed, false));
+        let all = text(cell::cells(seed, true));
         assert_eq!((drawn.len(), all.len()), (2 * cell::ROWS.len(), 16 * cell::ROWS.len()));
         assert!(drawn.is_subset(&all));
     }
@@ -71,7 +72,8 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
     // the proof reads everything that happens in a target, so each target is used by one cell at a time
     for target in ServerKind::ALL {
         let mut queue: VecDeque<Cell> = cells.iter().filter(|cell| cell.target == target).cloned().collect();
-        let (servers, done) = (Arc::clone(&servers), Arc::clone(&done));
+        let servers = Arc::clone(&servers);
+        let done = Arc::clone(&done);
         streams.push(tokio::spawn(async move {
             let stream = Stream::start(servers).await.expect("start a master");
             while let Some(cell) = queue.pop_front() {

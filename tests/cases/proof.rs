@@ -36,7 +36,8 @@ async fn start(source: ServerKind, target: ServerKind) -> Result<Pair> {
 }
 
 async fn prove(pair: &Pair) -> Result<ProofResult> {
-    let (task, source) = (pair.task_yaml(), pair.source_yaml());
+    let task = pair.task_yaml();
+    let source = pair.source_yaml();
     binlog_text::prove(&task, [(source.as_str(), &pair.source)], &pair.target, Tail::Settled).await
 }
 
@@ -72,7 +73,8 @@ async fn fill(opts: Opts) -> Result<()> {
 fn start_writer(opts: Opts, may_alter: Arc<AtomicBool>) -> Writer {
     Writer::spawn(|control| async move {
         let mut conn = Conn::new(opts).await?;
-        let (mut n, mut n_alters) = (1_000_u64, 0_u64);
+        let mut n = 1_000_u64;
+        let mut n_alters = 0_u64;
         while !control.is_stopped() {
             n += 1;
             for sql in transaction(n) {
@@ -164,7 +166,8 @@ async fn a_step_that_writes_rows_is_proven() -> Result<()> {
     let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     pair.on_source(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await?;
     let run = pair.begin().await?;
-    let (before, after) = ("INSERT INTO app.t VALUES (1, 0), (2, 0), (3, 0)", "INSERT INTO app.t VALUES (2, 2)");
+    let before = "INSERT INTO app.t VALUES (1, 0), (2, 0), (3, 0)";
+    let after = "INSERT INTO app.t VALUES (2, 2)";
     pair.on_source(&[before, "ALTER IGNORE TABLE app.t ADD UNIQUE (v)", after]).await?;
     pair.settle(&run).await?;
     run.drain().await?;

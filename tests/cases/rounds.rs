@@ -130,7 +130,8 @@ fn number_from_env(name: &str) -> Result<Option<u64>> {
 
 /// Copies under these writes. Kills the worker after every few rounds, and purges the binlogs that it has passed.
 async fn copy_under_writes(pair: &mut Pair, more: &str, statements: &[&str]) -> Result<Run> {
-    let (session, is_done) = (pair.source.session().await?, AtomicBool::new(false));
+    let session = pair.source.session().await?;
+    let is_done = AtomicBool::new(false);
     let copy = async {
         for _ in 0..3 {
             let run = start(pair, 400, SHORT, more).await?;
@@ -443,7 +444,8 @@ async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> R
     next_round(&pair, &run).await?;
     run.drain().await?;
     // These block the build of `a`, and the rows of the other tables.
-    let (mut others, mut keyless) = (pair.target.session().await?, pair.target.session().await?);
+    let mut others = pair.target.session().await?;
+    let mut keyless = pair.target.session().await?;
     others.query_drop("BEGIN; SELECT 1 FROM app.a LIMIT 1; SELECT 1 FROM app.z FOR UPDATE").await?;
     keyless.query_drop("BEGIN; SELECT 1 FROM app.keyless FOR UPDATE").await?;
     let run = start(&mut pair, 0, "threads: 2", "").await?;
@@ -470,7 +472,8 @@ async fn rounds_advance_if_each_view_opens_slowly() -> Result<()> {
         "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON",
     ];
     pair.source.execute_as_root(&semi_sync).await?;
-    let (before, mut writer) = (pair.source_end().await?.position, pair.source.session().await?);
+    let before = pair.source_end().await?.position;
+    let mut writer = pair.source.session().await?;
     let written = tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
     wait::until("the commit", LIMIT, || async { Ok((pair.source_end().await?.position != before).then_some(())) })
         .await?;

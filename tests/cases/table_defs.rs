@@ -46,7 +46,8 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
     for seed in seeds(150) {
         histories.push(History::of_columns(&mut source, seed).await?);
     }
-    let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
+    let mut from = pair.source.session().await?;
+    let mut to = pair.target.session().await?;
     for _ in 0..N_STATEMENTS {
         let mut changed = Vec::new();
         for history in &mut histories {
@@ -69,7 +70,8 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
 
 async fn play_keys(version: Version) -> Result<()> {
     let server = Server::start(version, ServerOptions::default()).await?;
-    let (mut source, mut histories) = (Source::new(&server).await?, Vec::new());
+    let mut source = Source::new(&server).await?;
+    let mut histories = Vec::new();
     for seed in seeds(40) {
         let mut history = History::of_keys(&mut source, seed).await?;
         for _ in 0..N_STATEMENTS {

@@ -75,7 +75,8 @@ impl Options {
     /// One master, one worker and dmctl from the absolute path `programs`. They get their default settings, and only
     /// flags that the original DM has too.
     pub fn plain(programs: &Path) -> Self {
-        let (programs, dmctl_programs) = (programs.to_owned(), programs.to_owned());
+        let dmctl_programs = programs.to_owned();
+        let programs = programs.to_owned();
         Self { n_masters: 1, n_workers: 1, raft_profile: "", programs, dmctl_programs, ..Self::default() }
     }
 }

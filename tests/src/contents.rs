@@ -20,7 +20,8 @@ pub type Rows = BTreeMap<Vec<String>, usize>;
 /// # Errors
 /// They are not; the text shows the first differences.
 pub async fn same(source: (&Server, &str), target: (&Server, &str)) -> Result<()> {
-    let (there, here) = (tables(source.0, source.1).await?, tables(target.0, target.1).await?);
+    let there = tables(source.0, source.1).await?;
+    let here = tables(target.0, target.1).await?;
     ensure!(there == here, "tables of {}: {there:?}, in the target {here:?}", source.1);
     for table in &there {
         same_rows(source, target, table).await?;
@@ -33,8 +34,10 @@ pub async fn same(source: (&Server, &str), target: (&Server, &str)) -> Result<()
 /// # Errors
 /// As [`same`].
 pub async fn same_rows(source: (&Server, &str), target: (&Server, &str), table: &str) -> Result<()> {
-    let (mut from, mut to) = (source.0.session().await?, target.0.session().await?);
-    let (there, here) = (TableName::new(source.1, table), TableName::new(target.1, table));
+    let mut from = source.0.session().await?;
+    let mut to = target.0.session().await?;
+    let there = TableName::new(source.1, table);
+    let here = TableName::new(target.1, table);
     let columns = columns(&mut from, &there).await?;
     compare((&mut from, &[there]), (&mut to, &here), &columns).await?;
     from.disconnect().await?;

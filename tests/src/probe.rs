@@ -129,7 +129,8 @@ async fn probe<M: Member>(members: Vec<M>, acks: Arc<Mutex<Vec<Instant>>>, stopp
             return;
         }
         let Ok(permit) = Arc::clone(&in_flight).try_acquire_owned() else { continue };
-        let (mut member, acks) = (member.clone(), Arc::clone(&acks));
+        let mut member = member.clone();
+        let acks = Arc::clone(&acks);
         tokio::spawn(async move {
             let _permit = permit;
             let put = member.put(format!("demo/probe/{}", n % 8), n.to_string());

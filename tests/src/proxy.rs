@@ -46,8 +46,10 @@ impl Proxy {
         name: &str,
         flags: &[&str],
     ) -> Result<Self> {
-        let (port, status_addr) = (free_port()?, format!("127.0.0.1:{}", free_port()?));
-        let (masters, listen) = (cluster.master_addrs().join(","), port.to_string());
+        let port = free_port()?;
+        let status_addr = format!("127.0.0.1:{}", free_port()?);
+        let masters = cluster.master_addrs().join(",");
+        let listen = port.to_string();
         let own = ["--master-addr", &masters, "--task", task, "--name", name, "--listen", &listen];
         let all = [&own[..], &["--status-addr", &status_addr], flags].concat();
         let args: Vec<_> = all.into_iter().map(str::to_owned).collect();

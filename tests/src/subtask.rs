@@ -83,7 +83,8 @@ impl Subtask {
             start_turn: StartTurn::default(),
         };
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
-        let (told, kept) = (stop.clone(), leader.clone());
+        let told = stop.clone();
+        let kept = leader.clone();
         let ended = tokio::spawn(async move {
             let end = unit::run(context, told).await;
             drop(kept);

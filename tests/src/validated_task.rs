@@ -34,7 +34,9 @@ pub struct ValidatedTask {
 impl ValidatedTask {
     /// Starts one master and the workers, and creates the source.
     pub async fn prepare(pair: &Pair, n_workers: usize) -> Result<Self> {
-        let (folder, task, source) = (tempfile::tempdir()?, pair.task_yaml(), pair.source_yaml());
+        let folder = tempfile::tempdir()?;
+        let task = pair.task_yaml();
+        let source = pair.source_yaml();
         fs::write(folder.path().join("task.yaml"), &task)?;
         fs::write(folder.path().join("source.yaml"), &source)?;
         let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers, ..Options::default() }).await?;

@@ -84,7 +84,8 @@ impl Worker for WorkerService {
             return Err(Status::permission_denied(proxy_certificates::REFUSAL));
         }
         self.check_name(&request.get_ref().name)?;
-        let (version, metrics) = (version::text(), self.metrics.render());
+        let version = version::text();
+        let metrics = self.metrics.render();
         let mut response = pb::GetDiagnosticsResponse { result: true, version, metrics, ..Default::default() };
         match self.admit(request) {
             Ok(_) => (response.settings, response.log) = (self.config.to_toml(), telemetry::recent()),
@@ -121,7 +122,8 @@ impl Worker for WorkerService {
     }
 
     async fn run_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobResponse>, Status> {
-        let (request, mut desired) = (self.admit(request)?, self.desired.clone());
+        let request = self.admit(request)?;
+        let mut desired = self.desired.clone();
         let run = async {
             // A new session has its first assignments a moment after the masters have its token.
             let key = desired.wait_for(Option::is_some).await.ok()?.as_ref()?.secret_key.clone();

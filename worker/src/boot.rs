@@ -130,7 +130,8 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         proxies.clone(),
         serving.drain.clone(),
     );
-    let ((locks, requests), leader) = (LockClient::channel(), session.leader());
+    let (locks, requests) = LockClient::channel();
+    let leader = session.leader();
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
     let supervisor = supervisor::SupervisorService::new(
         session.desired(),
@@ -151,7 +152,8 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     let asking = tasks
         .spawn("lock-client", drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop));
     let supervise = tasks.spawn("supervisor", {
-        let (shutdown, drained) = (shutdown.clone(), drained.clone());
+        let shutdown = shutdown.clone();
+        let drained = drained.clone();
         async move {
             // The guard signals `drained` even if the supervisor panics.
             let _drained = drained.drop_guard();

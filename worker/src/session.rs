@@ -546,15 +546,18 @@ impl SessionService {
 
     fn heartbeat(&self, seq: u64) -> wire::Heartbeat {
         // read this before the reports of the subtasks, so that they include everything done until now
-        let (revision, leaving) = (self.acted.revision(), self.acted.is_leaving());
-        let (subtasks, sources) = (self.board.reports(clock::wall()), self.board.source_reports());
+        let revision = self.acted.revision();
+        let leaving = self.acted.is_leaving();
+        let subtasks = self.board.reports(clock::wall());
+        let sources = self.board.source_reports();
         wire::Heartbeat { seq, revision, subtasks, sources, leaving, handing_over: self.acted.is_handing_over() }
     }
 
     fn on_assignments(&mut self, mut wire: wire::Assignments) {
         wire.restore_texts();
         let Some(cluster_id) = self.cluster_id.clone() else { return };
-        let (mut subtasks, mut former) = (BTreeMap::new(), BTreeMap::new());
+        let mut subtasks = BTreeMap::new();
+        let mut former = BTreeMap::new();
         let peer_source_yamls = wire.peer_source_yamls.into();
         for one in wire.subtasks {
             let known = assignment::parse_former(&one);

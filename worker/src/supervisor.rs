@@ -86,7 +86,8 @@ impl SupervisorService {
     ) -> Self {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
-        let (queues, running) = (StartQueues::default(), BTreeMap::new());
+        let queues = StartQueues::default();
+        let running = BTreeMap::new();
         Self {
             desired,
             board,
@@ -250,8 +251,10 @@ impl SupervisorService {
                     self.locks.clone(),
                     self.queues.clone(),
                 );
-                let (board, ended, ended_id, epoch) =
-                    (self.board.clone(), self.ended_tx.clone(), id.clone(), assignment.epoch);
+                let board = self.board.clone();
+                let ended = self.ended_tx.clone();
+                let ended_id = id.clone();
+                let epoch = assignment.epoch;
                 self.tasks.spawn("subtask", async move {
                     life.run().await;
                     board.close(&ended_id, epoch);
@@ -305,7 +308,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_unsettled_is_reported_after_its_end_until_the_leader_has_taken_it_away() {
-        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
+        let desired = watch::Sender::new(None);
+        let shutdown = Shutdown::new();
+        let acted = AppliedRevision::default();
         let board = Board::new();
         let service = SupervisorService::new(
             desired.subscribe(),
@@ -357,7 +362,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_with_many_sources_ends_only_those_that_the_leader_moves_until_few_are_left() {
-        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
+        let desired = watch::Sender::new(None);
+        let shutdown = Shutdown::new();
+        let acted = AppliedRevision::default();
         let board = Board::new();
         let service = SupervisorService::new(
             desired.subscribe(),
@@ -400,7 +407,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_revision_is_said_once_it_was_acted_on_and_nothing_begins_after_leaving() {
-        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
+        let desired = watch::Sender::new(None);
+        let shutdown = Shutdown::new();
+        let acted = AppliedRevision::default();
         let service = SupervisorService::new(
             desired.subscribe(),
             Board::new(),

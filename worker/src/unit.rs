@@ -92,7 +92,8 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
 /// Takes the target over and runs the units once. A separate heartbeat watches the target, and interrupts the work if
 /// it stops answering.
 async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
-    let (db, begun) = (&resolved.config.target, Instant::now());
+    let db = &resolved.config.target;
+    let begun = Instant::now();
     let connector = Connector::new(db, Purpose::Applier);
     let heartbeat = tokio::select! {
         biased;
@@ -153,7 +154,8 @@ async fn run_units(
     }
     let ownership = Arc::new(ownership);
     if ownership.config.mode.has_sync() || ownership.copy.as_ref().is_some_and(|copy| copy.is_running) {
-        let (ownership, mut validator) = (Arc::clone(&ownership), None);
+        let ownership = Arc::clone(&ownership);
+        let mut validator = None;
         let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
         let replicate =
             |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });

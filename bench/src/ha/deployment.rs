@@ -224,7 +224,8 @@ impl Deployment {
             let table = table_of(id);
             let at = |server: &Server| TableAt::new(server.root_opts(), "ha", table.clone());
             let state = |server: &Server| {
-                let (opts, table) = (server.root_opts(), table.clone());
+                let opts = server.root_opts();
+                let table = table.clone();
                 async move {
                     let mut conn = Conn::new(opts).await?;
                     let sql = format!("SELECT COUNT(*), SUM(v), MAX(written_ms) FROM ha.{table}");

@@ -37,7 +37,8 @@ impl Disk {
         let mut file = File::create(folder.join("fdatasync")).context("make a file to sync")?;
         let seen = Arc::new(Mutex::new(Vec::new()));
         let is_over = Arc::new(AtomicBool::new(false));
-        let (list, end) = (Arc::clone(&seen), Arc::clone(&is_over));
+        let list = Arc::clone(&seen);
+        let end = Arc::clone(&is_over);
         let thread = std::thread::spawn(move || {
             while !end.load(Ordering::Relaxed) {
                 let begun = Instant::now();

@@ -42,7 +42,8 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     let mut cluster =
         Cluster::start(&folder.join("locks"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
             .await?;
-    let (worker, dmctl) = (start_worker("idle", &cluster), cluster.dmctl());
+    let worker = start_worker("idle", &cluster);
+    let dmctl = cluster.dmctl();
     wait::until("the worker's session", RECOVERY_LIMIT, || async { Ok((worker.session() != 0).then_some(())) }).await?;
     let db = config_text::database(server.port());
     let file = folder.join("locks.yaml").display().to_string();
@@ -52,12 +53,13 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     }
     let leader = cluster.wait_leader(RECOVERY_LIMIT).await?;
     let channel = Channel::from_shared(format!("http://{}", cluster.master_addr(&leader)?))?.connect().await?;
-    let ((client, requests), leader) = (LockClient::channel(), watch::Sender::new(Some(channel)));
+    let (client, requests) = LockClient::channel();
+    let leader = watch::Sender::new(Some(channel));
     tokio::spawn(lock_client::serve(requests, move |question| lock_client::ask_leader(leader.subscribe(), question)));
 
     for n_locks in [1, N_TABLES] {
-        let (task, instances) =
-            (format!("locks-{n_locks}"), SOURCES.map(|id| format!("{{source-id: {id}}}")).join(", "));
+        let task = format!("locks-{n_locks}");
+        let instances = SOURCES.map(|id| format!("{{source-id: {id}}}")).join(", ");
         let head = config_text::task_head(&task, "all", &db);
         let settings = "shard-mode: optimistic\nignore-checking-items: [all]";
         fs::write(&file, format!("{head}{settings}\nmysql-instances: [{instances}]\n"))?;

@@ -35,7 +35,9 @@ impl Flow {
         let mut sources = Vec::new();
         for source in SOURCES {
             let changes = Arc::new(Mutex::new(Vec::new()));
-            let (mut conn, is_over, seen) = (env.target().await?, Arc::clone(&is_over), Arc::clone(&changes));
+            let mut conn = env.target().await?;
+            let is_over = Arc::clone(&is_over);
+            let seen = Arc::clone(&changes);
             let looking = tokio::spawn(async move {
                 let mut low = 0;
                 while !is_over.load(Ordering::Relaxed) {

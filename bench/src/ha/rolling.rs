@@ -29,8 +29,10 @@ pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -
     let n_failed = Arc::new(AtomicU64::new(0));
     let n_asked = Arc::new(AtomicU64::new(0));
     let operator = {
-        let (dmctl, is_over) = (env.cluster.dmctl(), Arc::clone(&is_over));
-        let (n_failed, n_asked) = (Arc::clone(&n_failed), Arc::clone(&n_asked));
+        let dmctl = env.cluster.dmctl();
+        let is_over = Arc::clone(&is_over);
+        let n_failed = Arc::clone(&n_failed);
+        let n_asked = Arc::clone(&n_asked);
         tokio::spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
                 n_asked.fetch_add(1, Ordering::Relaxed);

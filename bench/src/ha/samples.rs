@@ -207,7 +207,8 @@ impl fmt::Display for Table {
             let Samples { what, transaction, gate, goal, healthy, apart, disk_p99, n_desired: _ } = samples;
             let n = if healthy.is_empty() { apart.len() } else { healthy.len() };
             let [p50, p90, max] = [0.5, 0.9, 1.0].map(|q| format!("{:.*}", decimals(transaction), samples.quantile(q)));
-            let (gate, goal) = (gate.text(transaction), goal.text(transaction));
+            let gate = gate.text(transaction);
+            let goal = goal.text(transaction);
             let disk = format!("{:.1} ms", disk_p99.as_secs_f64() * 1000.0);
             let verdict = samples.verdict();
             writeln!(f, "{what:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  {gate:<28} {goal:<28} {disk:>9}  {verdict}")?;

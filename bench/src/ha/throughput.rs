@@ -51,7 +51,8 @@ pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Res
     let n_begun = Arc::new(AtomicUsize::new(0));
     let clients: Vec<_> = (0..n_clients)
         .map(|_| {
-            let (mut member, n_begun) = (member.clone(), Arc::clone(&n_begun));
+            let mut member = member.clone();
+            let n_begun = Arc::clone(&n_begun);
             tokio::spawn(async move {
                 let mut times = Vec::new();
                 loop {

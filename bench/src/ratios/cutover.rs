@@ -58,7 +58,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let rate = options.cutover_rate.unwrap_or(TRANSACTIONS_PER_SECOND);
     for n_tables in TABLE_COUNTS {
         writeln!(out, "cutover: {n_tables} tables, {rate} transactions/s")?;
-        let (servers, folder) = (Box::pin(start_servers(n_tables)).await?, tempfile::tempdir()?);
+        let servers = Box::pin(start_servers(n_tables)).await?;
+        let folder = tempfile::tempdir()?;
         let members = cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
         let cluster = Cluster::start(folder.path(), members).await?;
         migrate(&cluster, &servers).await?;
@@ -75,7 +76,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         };
         let pauses: Vec<f64> = (0..n_cutovers).filter_map(pause_ms).collect();
         writeln!(out, "  pauses of the clients, ms: {pauses:.0?}")?;
-        let (pauses, what) = (Series::from_iter(pauses), format!("cutover, {n_tables} tables"));
+        let pauses = Series::from_iter(pauses);
+        let what = format!("cutover, {n_tables} tables");
         verdicts.add(format!("{what}: longest pause"), Goal::AtMost(1000.0), " ms", Series::from_iter([pauses.max()]));
         verdicts.add(format!("{what}: pause"), Goal::AtMost(300.0), " ms", pauses);
         verdicts.add(format!("{what}: transactions during the command"), Goal::AtLeast(980.0), "/s", rates);
@@ -131,7 +133,8 @@ async fn move_repeatedly(
     let mut rates = Series::default();
     for verb in ["cutover", "rollback"].into_iter().cycle().take(n_cutovers) {
         sleep(WARM_UP).await;
-        let (began, n_before) = (Instant::now(), application.n_commits.get());
+        let began = Instant::now();
+        let n_before = application.n_commits.get();
         let report = cut_over(cluster, verb, &["--reverse"]).await?;
         let took = began.elapsed();
         rates.push((application.n_commits.get() - n_before) as f64 / took.as_secs_f64());
@@ -167,7 +170,8 @@ pub(super) async fn cut_over(cluster: &Cluster, verb: &str, flags: &[&str]) -> R
 impl Application<'_> {
     /// Inserts rows into random tables, so that all their counters keep moving.
     async fn client(&self) -> Result<Vec<Pause>> {
-        let (mut pauses, mut ticks) = (Vec::new(), interval(Duration::from_secs(1) * N_CLIENTS / self.rate));
+        let mut pauses = Vec::new();
+        let mut ticks = interval(Duration::from_secs(1) * N_CLIENTS / self.rate);
         let mut conn = self.connect_and_write(&self.servers[0]).await?;
         while !self.is_stopped.get() {
             ticks.tick().await;
@@ -203,7 +207,8 @@ impl Application<'_> {
     async fn verify(&self, primary: &Server, n_cutovers: usize) -> Result<()> {
         let counts: Vec<String> = (0..self.n_tables).map(|idx| format!("SELECT COUNT(*) n FROM app.t{idx}")).collect();
         let n_rows = primary.number(&format!("SELECT SUM(n) FROM ({}) counts", counts.join(" UNION ALL "))).await?;
-        let (n_commits, n_unknown) = (self.n_commits.get(), u64::from(N_CLIENTS) * n_cutovers as u64);
+        let n_commits = self.n_commits.get();
+        let n_unknown = u64::from(N_CLIENTS) * n_cutovers as u64;
         ensure!((n_commits..=n_commits + n_unknown).contains(&n_rows), "{n_commits} writes have left {n_rows} rows");
         Ok(())
     }

@@ -143,7 +143,8 @@ impl Data {
 
     async fn source_server(&self, load: Load) -> Result<Server> {
         let server = Server::start_from(ServerKind::MariaDb, options(1, 2), &self.baseline()).await?;
-        let (tables, threads) = (format!("--tables={}", load.n_tables()), format!("--threads={N_WRITERS}"));
+        let tables = format!("--tables={}", load.n_tables());
+        let threads = format!("--threads={N_WRITERS}");
         let events = format!("--events={}", self.n_transactions());
         sysbench(&server, &[&tables, &threads, &events, "--time=0", "--rand-seed=7", "run"])?;
         Ok(server)

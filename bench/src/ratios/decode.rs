@@ -43,12 +43,14 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         let n_events = ours.events.len();
         theirs.keep_readable();
         ours.events.retain(|(frame, ..)| theirs.events.iter().any(|(other, ..)| other == frame));
-        let (n_ours, n_theirs) = (ours.repetition()?, theirs.repetition());
+        let n_ours = ours.repetition()?;
+        let n_theirs = theirs.repetition();
         if n_ours == 0 {
             writeln!(out, "  {name}: nothing that both can read")?;
             continue;
         }
-        let (mut best_ours, mut best_theirs) = (0.0_f64, 0.0_f64);
+        let mut best_ours = 0.0_f64;
+        let mut best_theirs = 0.0_f64;
         for _ in 0..pace.n_repetitions {
             best_ours = best_ours.max(pace.rows_per_second(|| ours.repetition())?);
             best_theirs = best_theirs.max(pace.rows_per_second(|| Ok(theirs.repetition()))?);
@@ -91,7 +93,8 @@ struct Ours<'a> {
 
 impl<'a> Ours<'a> {
     fn prepare(flavor: Flavor, frames: &[&'a [u8]]) -> Result<Self> {
-        let (mut decoder, mut tables) = (Decoder::new(flavor), Tables::new());
+        let mut decoder = Decoder::new(flavor);
+        let mut tables = Tables::new();
         let mut events = Vec::new();
         for (at, frame) in frames.iter().enumerate() {
             match decoder.decode(frame).context("decode an event")?.body {
@@ -116,7 +119,8 @@ impl<'a> Ours<'a> {
         let mut n_rows = 0;
         for (_, table, rows) in &self.events {
             let mut reader = rows.reader(&table.plan).context("read rows")?;
-            let (mut before, mut after): (Vec<Value<'_>>, Vec<Value<'_>>) = (Vec::new(), Vec::new());
+            let mut before: Vec<Value<'_>> = Vec::new();
+            let mut after: Vec<Value<'_>> = Vec::new();
             while reader.next(&mut before, &mut after).context("read a row")? {
                 n_rows += u64::from(!before.is_empty()) + u64::from(!after.is_empty());
                 std::hint::black_box((&before, &after));

@@ -22,7 +22,8 @@ pub fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut V
     let path = data.binlog_folder().join("mysql-bin.000001");
     let file = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
     let frames = decode::frames(&file)?;
-    let (mut per_cpu, mut mb_per_cpu) = (Series::default(), Series::default());
+    let mut per_cpu = Series::default();
+    let mut mb_per_cpu = Series::default();
     let mut n_rows = 0;
     for _ in 0..options.n_repetitions().max(3) {
         let before = process::thread_cpu_seconds()?;
@@ -40,7 +41,8 @@ pub fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut V
 }
 
 fn decode_all(frames: &[&[u8]]) -> Result<u64> {
-    let (mut decoder, mut tables) = (Decoder::new(Flavor::MariaDb), Tables::new());
+    let mut decoder = Decoder::new(Flavor::MariaDb);
+    let mut tables = Tables::new();
     let mut n_rows = 0;
     for frame in frames {
         match decoder.decode(frame).context("decode an event")?.body {
@@ -49,7 +51,8 @@ fn decode_all(frames: &[&[u8]]) -> Result<u64> {
             }
             Body::Rows(rows) if !rows.is_dummy() => {
                 let table = tables.get(rows.table_id).context("find a table map")?;
-                let (mut before, mut after): (Vec<Value<'_>>, Vec<Value<'_>>) = (Vec::new(), Vec::new());
+                let mut before: Vec<Value<'_>> = Vec::new();
+                let mut after: Vec<Value<'_>> = Vec::new();
                 let mut reader = rows.reader(&table.plan).context("read rows")?;
                 while reader.next(&mut before, &mut after).context("read a row")? {
                     n_rows += 1;

@@ -87,7 +87,8 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
         .filter(|contender| !options.ours_only || *contender == Contender::Worker)
         .map(|contender| (contender, Measurements::default()))
         .collect();
-    let (mut over_pipe, mut over_files) = (Series::default(), Series::default());
+    let mut over_pipe = Series::default();
+    let mut over_files = Series::default();
     for repetition in 0..options.n_repetitions() {
         let mut seconds = [0.0_f64; 3];
         let n = measurements.len();
@@ -155,7 +156,8 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
     let target = Server::start(ServerKind::MariaDb, data::options(2, FLUSH).with("--skip-log-bin")).await?;
     data::flush_disk();
     let pid = |server: &Server| server.pid().and_then(|pid| u32::try_from(pid).ok()).context("find a server's process");
-    let (target_pid, source_pid) = (pid(&target)?, pid(source)?);
+    let target_pid = pid(&target)?;
+    let source_pid = pid(source)?;
     let read = || -> Result<_> {
         let cpu = (process::cpu_seconds(target_pid), process::cpu_seconds(source_pid));
         Ok((process::children_cpu_seconds()?, cpu, process::machine_cpu_seconds()))

@@ -79,7 +79,8 @@ impl Work {
     fn statements(&self) -> Result<Vec<sqlgen::Dml>> {
         let mut changes: Vec<RowChange> = Vec::with_capacity(N_ROWS as usize);
         for id in 0..N_ROWS {
-            let (old, new) = (row(id, 1), row(id, 2));
+            let old = row(id, 1);
+            let new = row(id, 2);
             let (before, after) = match (self.kind, id % 3) {
                 (Kind::Inserts, _) | (Kind::Mixed, 0) => (None, Some(&new[..])),
                 (Kind::Updates, _) | (Kind::Mixed, 1) => (Some(&old[..]), Some(&new[..])),

@@ -17,7 +17,8 @@ use super::{
 /// A program fails, validation reports a difference, or the target ends with other rows than the source.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let n_small = options.n_validation_rows.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
-    let (n_repetitions, mut peaks) = (options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }), Vec::new());
+    let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
+    let mut peaks = Vec::new();
     for n_rows in [n_small, 10 * n_small] {
         writeln!(out, "validation: {n_rows} rows")?;
         let pair = filled_pair(n_rows).await?;
@@ -73,7 +74,8 @@ async fn copy_and_compare(
     task.until("the new owner to lift the budget", |it| it.budget.percent() == 100).await?;
     let began = Instant::now();
     let status = task.run_pass().await?;
-    let (comparison, peak_mb) = (began.elapsed(), process::peak_mb(pid));
+    let comparison = began.elapsed();
+    let peak_mb = process::peak_mb(pid);
     ensure!(status.n_pass_rows == n_rows, "the pass has not compared every row: {status:?}");
     writeln!(out, "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB")?;
     let ratio = Series::from_iter([comparison.div_duration_f64(copy)]);

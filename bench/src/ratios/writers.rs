@@ -54,7 +54,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             )?;
             anyhow::Ok(seconds)
         };
-        let (by_default, mut best) = (measure("default", "").await?, f64::INFINITY);
+        let by_default = measure("default", "").await?;
+        let mut best = f64::INFINITY;
         for size in POOL_SIZES {
             best = best.min(measure(&format!("pool-size {size}"), &format!(", loader: {{pool-size: {size}}}")).await?);
         }
@@ -70,7 +71,8 @@ async fn copy(source: &Server, keys: &str) -> Result<f64> {
     let slow = SlowTarget::start(target.port(), DELAY).await?;
     let mut subtask = Subtask::start_program(&env::current_exe()?, (source.port(), slow.port), "full", keys, "")?;
     let exists = format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{SCHEMA}'");
-    let (started_at, mut created_at) = (Instant::now(), None);
+    let started_at = Instant::now();
+    let mut created_at = None;
     while subtask.ended()?.is_none() {
         ensure!(started_at.elapsed() < LIMIT, "the copy takes more than {LIMIT:?}");
         if created_at.is_none() && target.number(&exists).await? > 0 {

@@ -31,7 +31,8 @@ pub(super) async fn run(
     clients(&pair.source, &lists).await?;
     let mut ratios = Series::default();
     for repetition in 1..=n_repetitions {
-        let (mut ours, mut plain) = (0.0, 0.0);
+        let mut ours = 0.0;
+        let mut plain = 0.0;
         for is_ours in [repetition % 2 == 0, repetition % 2 == 1] {
             create(&pair.target, N_CONNECTIONS, PRIMARY_KEY).await?;
             if is_ours {

@@ -21,12 +21,15 @@ const INDEX_LIMIT: Duration = Duration::from_secs(3_600);
 pub(super) async fn run(pair: &mut Pair, n_rows: u64, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     writeln!(out, "ADD INDEX on {n_rows} rows")?;
     tokio::try_join!(create(&pair.source, 2, PRIMARY_KEY), create(&pair.target, 2, PRIMARY_KEY))?;
-    let (mut source, mut target) = (pair.source.session().await?, pair.target.session().await?);
+    let mut source = pair.source.session().await?;
+    let mut target = pair.target.session().await?;
     fill(&mut target, n_rows).await?;
     new_task(pair, "incremental").await?;
     let run = pair.begin().await?;
     source.query_drop("ALTER TABLE bench.t0 ADD INDEX (k)").await?;
-    let (begun, mut lags, mut shown) = (Instant::now(), Series::default(), None);
+    let begun = Instant::now();
+    let mut lags = Series::default();
+    let mut shown = None;
     let is_done = "SELECT 1 FROM dm_meta.dm_ddl_intent WHERE state = 'done'";
     for id in n_rows.. {
         source.query_drop(insert(0, id..id + 1, 'a')).await?;

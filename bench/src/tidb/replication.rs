@@ -26,7 +26,8 @@ pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdic
         let ids = |first| (first..n_transactions).step_by(n_connections as usize);
         (0..n_connections).map(|first| ids(first).map(|id| insert(0, id..id + 1, first_letter)).collect()).collect()
     };
-    let (latin, chinese) = (inserts('a'), inserts('一'));
+    let latin = inserts('a');
+    let chinese = inserts('一');
     let [mut over_plain, mut over_keyed, mut over_latin] = <[Series; 3]>::default();
     for repetition in 1..=n_repetitions {
         create(&pair.target, 1, PRIMARY_KEY).await?;

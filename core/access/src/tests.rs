@@ -58,7 +58,8 @@ fn each_identity_has_exactly_its_roles() {
 
 #[test]
 fn without_rules_only_the_environment_closes_a_cluster() {
-    let (rules, set) = (Rules::default(), Some(Digest::of("t")));
+    let rules = Rules::default();
+    let set = Some(Digest::of("t"));
     for (admin_token, cluster_token, expected) in [
         (None, None, vec![Viewer, Operator, Admin, Worker, Master, Proxy]),
         (set, None, vec![Worker, Master]),
@@ -121,7 +122,8 @@ fn the_rules_of_proxies_neither_close_nor_open_a_cluster() {
 
 #[test]
 fn a_proxy_is_bound_to_its_task_and_to_the_rule_that_admitted_it() {
-    let (before, web) = (rules(&[proxy("web", Some("old"))]).unwrap(), Identity::Token("web".into()));
+    let before = rules(&[proxy("web", Some("old"))]).unwrap();
+    let web = Identity::Token("web".into());
     let admitted_by = before.grants().get("web");
     let decide = |rules: &Rules, tasks| policy(rules).require_proxy(&web, admitted_by, tasks);
     assert_eq!(decide(&before, ["shop-back", "shop"]), Ok(()));
@@ -136,7 +138,8 @@ fn a_proxy_is_bound_to_its_task_and_to_the_rule_that_admitted_it() {
 
 #[test]
 fn a_session_ends_by_expiry_or_revocation_and_cannot_be_edited() {
-    let (before, end) = (rules(&[]).unwrap(), session::LIFETIME_SECONDS * 1000);
+    let before = rules(&[]).unwrap();
+    let end = session::LIFETIME_SECONDS * 1000;
     let cookie = session::begin(&policy(&before), "vi-secret", UnixMillis(0)).unwrap();
     let verify = |rules, cookie: &str, now| session::verify(&policy(rules), cookie, UnixMillis(now));
     assert_eq!(verify(&before, &cookie, end - 1), Ok(Identity::Token("vi".into())));
@@ -166,7 +169,8 @@ fn only_a_master_with_the_key_forwards_callers() {
     let rules = rules(&[]).unwrap();
     let client = |identity| Client { identity, ..Client::default() };
     let admin = client(Identity::AdminToken);
-    let (signed, forged) = (admin.sign(&policy(&rules)), admin.sign(&policy(&Rules::default())));
+    let signed = admin.sign(&policy(&rules));
+    let forged = admin.sign(&policy(&Rules::default()));
     let receive = |sender, header| client(certificate(sender)).on_behalf_of(&policy(&rules), header);
     assert_eq!(receive("m", &signed), Ok(admin));
     assert_eq!(receive("w", &signed), Err(Denial::Forwarder));
@@ -181,7 +185,9 @@ fn no_change_locks_a_master_out() {
         certificate: names.split_whitespace().map(Into::into).collect(),
     };
     let all = [member(Master, "m host"), member(Master, "m"), member(Worker, "w"), member(Worker, "")];
-    let (none, rules, down) = (Rules::default(), rules(&[]).unwrap(), [member(Master, "")]);
+    let none = Rules::default();
+    let rules = rules(&[]).unwrap();
+    let down = [member(Master, "")];
     let first = members::plan(&none, token("ada", Admin), &all).unwrap();
     assert_eq!(first.changes[1..], [grant("m", Master), grant("w", Worker)]);
     for (rules, change, members, is_ok) in [

@@ -85,7 +85,8 @@ impl fmt::Display for GoDuration {
             };
             return write!(f, "{}{unit}", decimal(nanoseconds, scale));
         }
-        let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+        let hours = seconds / 3600;
+        let minutes = seconds / 60 % 60;
         if hours > 0 {
             write!(f, "{hours}h")?;
         }

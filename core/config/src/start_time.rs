@@ -47,7 +47,8 @@ impl StartTime {
 
 /// `YYYY-MM-DD?HH:MM:SS` is 19 bytes; the zone follows.
 fn read(text: &str) -> Option<StartTime> {
-    let (wall, zone) = (text.get(..19)?, text.get(19..)?);
+    let wall = text.get(..19)?;
+    let zone = text.get(19..)?;
     let shape = wall.bytes().enumerate().all(|(at, byte)| match at {
         4 | 7 => byte == b'-',
         10 => byte == b' ' || byte == b'T',
@@ -82,7 +83,8 @@ fn read_offset(zone: &str) -> Option<Offset> {
         return None;
     }
     let number: i32 = digits.parse().ok()?;
-    let (hours, minutes) = (number / 100, number % 100);
+    let hours = number / 100;
+    let minutes = number % 100;
     if hours > 23 || minutes > 59 {
         return None;
     }
@@ -96,7 +98,8 @@ impl fmt::Display for StartTime {
             Self::At { wall, offset } => {
                 let minutes = offset.seconds() / 60;
                 let sign = if minutes < 0 { '-' } else { '+' };
-                let (hours, minutes) = (minutes.abs() / 60, minutes.abs() % 60);
+                let hours = minutes.abs() / 60;
+                let minutes = minutes.abs() % 60;
                 write!(f, "{}{sign}{hours:02}:{minutes:02}", wall.strftime("%Y-%m-%dT%H:%M:%S"))
             }
         }

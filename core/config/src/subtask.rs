@@ -222,7 +222,8 @@ impl SubtaskConfig {
     /// # Errors
     /// As [`rules`](Self::rules).
     pub fn table_filter(&self) -> Result<impl Fn(&TableName) -> bool + Send + Sync + use<>, Error> {
-        let (rules, patterns) = (self.rules()?, &self.online_ddl);
+        let rules = self.rules()?;
+        let patterns = &self.online_ddl;
         // The patterns were checked when the task file was read.
         let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules)
             .ok()

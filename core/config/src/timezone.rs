@@ -63,7 +63,8 @@ fn offset_seconds(text: &str) -> Option<i32> {
         let digits_only = widths.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit());
         digits_only.then(|| text.parse().ok())?
     };
-    let (hours, minutes) = (number(hours, 1..=2)?, number(minutes, 2..=2)?);
+    let hours = number(hours, 1..=2)?;
+    let minutes = number(minutes, 2..=2)?;
     let total = sign * (hours * 60 + minutes);
     (minutes < 60 && (-(12 * 60 + 59)..=14 * 60).contains(&total)).then_some(total * 60)
 }

@@ -42,7 +42,8 @@ impl Template {
         let is_good_news =
             matches!(event.kind, EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::InSync);
         let action = if is_good_news { "resolve" } else { "trigger" };
-        let (text, id) = (chat_text(task, event), timeline.id_of(event));
+        let text = chat_text(task, event);
+        let id = timeline.id_of(event);
         let values: [&str; PLACEHOLDERS.len()] = [&text, &id, event.kind.as_str(), task, time, action];
         let mut parts = self.0.split("{{");
         let mut body = parts.next().unwrap_or_default().to_owned();

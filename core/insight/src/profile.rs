@@ -201,7 +201,8 @@ impl Profiler {
 
     fn trend(&self) -> Option<Trend> {
         let mut lags = self.window.iter().filter_map(|slot| Some((slot.at_ms, slot.lag?)));
-        let ((from_ms, before), (to_ms, lag)) = (lags.next()?, lags.next_back()?);
+        let (from_ms, before) = lags.next()?;
+        let (to_ms, lag) = lags.next_back()?;
         if lag + LAG_NOISE < before {
             let left_ms = to_ms.saturating_sub(from_ms) as f64 * lag.div_duration_f64(before - lag);
             return Some(Trend::Shrinking { time_left: Duration::from_millis(left_ms as u64) });

@@ -80,7 +80,8 @@ pub fn next_merge<'a, 'b>(frames: &'a [Frame<'b>]) -> Option<[&'a Frame<'b>; 2]>
 /// The parts of one frame that ends with `newer` and replaces both, with the highest lag and the mean rates of each
 /// series that `exists`.
 pub fn merge([older, newer]: [&Frame<'_>; 2], exists: impl Fn(SeriesId) -> bool) -> Vec<Vec<u8>> {
-    let (old_ms, new_ms) = (older.span_ms() as f64, newer.span_ms() as f64);
+    let old_ms = older.span_ms() as f64;
+    let new_ms = newer.span_ms() as f64;
     let mean =
         |old: u32, new: u32| ((f64::from(old) * old_ms + f64::from(new) * new_ms) / (old_ms + new_ms)).round() as u32;
     let mut merged: BTreeMap<SeriesId, Sample> = older.samples().collect();
@@ -212,7 +213,8 @@ mod tests {
     #[test]
     fn the_history_keeps_its_start_and_its_recent_detail_within_the_budget() {
         for (n_subtasks, n_frames) in [(1, 2_000), (1_000, 300)] {
-            let (mut stored, step_ms) = (Stored::new(), interval_ms(n_subtasks).cast_signed());
+            let mut stored = Stored::new();
+            let step_ms = interval_ms(n_subtasks).cast_signed();
             for n in 1..=n_frames {
                 stored.insert(n * step_ms, parts(step_ms.unsigned_abs(), n_subtasks as u64, 1));
                 let next = next_merge(&frames(&stored)).map(|pair| (pair.map(|it| it.end_ms), merge(pair, |_| true)));

@@ -109,7 +109,8 @@ impl Timeline {
     pub fn prune(&mut self, max_bytes: usize) {
         while self.events.iter().map(|event| EVENT_BYTES + event.text.len()).sum::<usize>() > max_bytes {
             let count = |kind| self.events.iter().filter(|it| it.kind == kind).count();
-            let (n_ddls, n_events) = (count(EventKind::Ddl), self.events.len());
+            let n_ddls = count(EventKind::Ddl);
+            let n_events = self.events.len();
             let is_burst = (n_ddls + count(EventKind::Translation)) * 2 > n_events;
             let first = if n_ddls * 4 > n_events { EventKind::Ddl } else { EventKind::Translation };
             let may_go = |it: &Event| if is_burst { it.kind == first } else { !it.is_unsent };
@@ -186,7 +187,8 @@ impl Timeline {
 
     fn push(&mut self, time: UnixMillis, kind: EventKind, source: Option<SourceId>, text: &str) {
         self.n_events += 1;
-        let (text, is_unsent) = (truncated(text, MAX_TEXT_CHARS), source.is_none());
+        let text = truncated(text, MAX_TEXT_CHARS);
+        let is_unsent = source.is_none();
         self.events.push(Event { number: self.n_events, time, kind, source, text, is_unsent });
     }
 }

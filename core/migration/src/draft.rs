@@ -149,7 +149,9 @@ impl Draft {
     /// `--tables` and `--exclude`. They also match future tables of a database of which at least half is selected, and
     /// future shard databases if that holds for all present ones.
     fn patterns(&self, accepted: &[Proposal]) -> (Vec<String>, Vec<String>) {
-        let (mut tables, mut exclude, mut whole) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut tables = Vec::new();
+        let mut exclude = Vec::new();
+        let mut whole = BTreeSet::new();
         let pattern = |name: &TableName| format!("{}.{}", pattern_of(&name.schema), pattern_of(&name.table));
         for (database, its) in self.catalog.iter() {
             let names = its.keys().map(|name| TableName::new(database.as_str(), name.as_str()));

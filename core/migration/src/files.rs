@@ -47,7 +47,8 @@ pub fn arguments_of(file: &str) -> Option<&str> {
 /// A `stored` source or task file with the user, password and TLS settings of `fresh`. Whatever else the user has edited
 /// is kept. `None` if the login is the same.
 pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
-    let ((key, old), (_, new)) = (connection_of(stored)?, connection_of(fresh)?);
+    let (key, old) = connection_of(stored)?;
+    let (_, new) = connection_of(fresh)?;
     let Db { host, port, max_allowed_packet, session, .. } = old.clone();
     let updated = Db { host, port, max_allowed_packet, session, ..new };
     (updated != old).then(|| with_section(stored, key, &json!(updated)))
@@ -55,13 +56,15 @@ pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
 
 /// A `stored` source file with the `read-replica` of `source`. `None` if that is the same, or if `source` has none.
 pub fn with_read_replica_of(stored: &str, source: &Source) -> Option<String> {
-    let (old, new) = (SourceConfig::parse(stored).ok()?.0.read_replica, source.read_replica.as_ref()?);
+    let old = SourceConfig::parse(stored).ok()?.0.read_replica;
+    let new = source.read_replica.as_ref()?;
     (old.as_ref() != Some(new)).then(|| with_section(stored, "read-replica", &json!(new)))
 }
 
 /// A `stored` task file with the `table-ids` of `migration`. `None` if they are the same, or if `migration` has none.
 pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> {
-    let (old, new) = (TaskConfig::parse(stored).ok()?.0.table_ids, &migration.table_ids);
+    let old = TaskConfig::parse(stored).ok()?.0.table_ids;
+    let new = &migration.table_ids;
     (old != *new && !new.is_empty()).then(|| with_section(stored, "table-ids", &json!(new)))
 }
 
@@ -120,7 +123,8 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
     if !throttle.is_empty() {
         text += &format!("# Limits for each source. `dmctl throttle` changes them while the task runs.\n{throttle}\n");
     }
-    let (mut lists, mut routes) = (Section::new("tables"), Section::new("route"));
+    let mut lists = Section::new("tables");
+    let mut routes = Section::new("route");
     text += &format!("target-database:\n{}\n", connection(&migration.target, passwords));
     text += "# The sources, each with the names of its rules below.\nmysql-instances:\n";
     for source in &migration.sources {

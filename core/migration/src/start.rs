@@ -52,7 +52,8 @@ pub fn decide(migration: &Migration, intent: Intent, history: History<'_>) -> Re
     let History { task, has_checkpoint, is_own_cluster } = history;
     // A generated task file records the command's arguments in its header; a hand-written one has none.
     let is_same = |task| arguments_of(task).map_or(is_own_cluster, |arguments| arguments == migration.arguments);
-    let (same, other) = (task.filter(|task| is_same(*task)), task.filter(|task| !is_same(*task)));
+    let same = task.filter(|task| is_same(*task));
+    let other = task.filter(|task| !is_same(*task));
     if let Some(other) = other.filter(|_| !is_own_cluster || intent == Intent::Resume) {
         let origin = arguments_of(other).unwrap_or("a task file");
         let error = refusal(OTHER_ARGUMENTS, format!("task {} exists with other arguments: {origin}", migration.name));

@@ -116,7 +116,8 @@ fn earlier_runs_are_adopted_or_discarded_only_on_request() {
     use Start::{Copy, CopyAgain, Resume, TakeOver};
     let migration = parse("u@a/s u@b").unwrap();
     let [same, other] = ["v:p@a/s u@b", "u@c/s u@b"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
-    let (same, other) = (Some(same.as_str()), Some(other.as_str()));
+    let same = Some(same.as_str());
+    let other = Some(other.as_str());
     for (task, has_checkpoint, is_own_cluster, expected) in [
         (None, false, true, [Ok(Copy), Ok(Copy), Ok(CopyAgain)]),
         (None, true, false, [Err(60863), Ok(TakeOver), Ok(CopyAgain)]),

@@ -105,7 +105,8 @@ fn decode(text: &str) -> Result<String, &'static str> {
 }
 
 fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
-    let (mut security, mut mode) = (Security::new(), None);
+    let mut security = Security::new();
+    let mut mode = None;
     for &(key, value) in parameters {
         match TLS_FILES.into_iter().find(|known| *known == key) {
             Some(key) if security.iter().any(|(given, _)| *given == key) => return Err("repeats a parameter"),

@@ -30,7 +30,8 @@ const DAY: Unit = (86_400, "days");
 ///
 /// The downtime clock in the console's `console.js` repeats the forms below two minutes.
 pub fn duration(duration: Duration) -> String {
-    let (seconds, tenths) = (duration.as_secs(), duration.subsec_millis() / 100);
+    let seconds = duration.as_secs();
+    let tenths = duration.subsec_millis() / 100;
     match seconds {
         0 if !duration.is_zero() => format!("{} ms", duration.as_millis()),
         0..10 if tenths > 0 => format!("{seconds}.{tenths} s"),

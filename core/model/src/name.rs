@@ -141,7 +141,8 @@ impl fmt::Display for TableName {
 
 /// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\`, which escapes any character.
 pub fn matches_pattern(pattern: &str, database: &str) -> bool {
-    let (text, mut pattern) = (database.chars().collect::<Vec<_>>(), pattern.chars().peekable());
+    let text = database.chars().collect::<Vec<_>>();
+    let mut pattern = pattern.chars().peekable();
     // The lengths of the prefixes that match so far, in ascending order.
     let mut ends = vec![0_usize];
     while let (Some(next), Some(&shortest)) = (pattern.next(), ends.first()) {

@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn files_with_different_base_names_have_no_order() {
-        let (old, new) = (BinlogPosition::new("bin.000003", 4), BinlogPosition::new("another.000001", 4));
+        let old = BinlogPosition::new("bin.000003", 4);
+        let new = BinlogPosition::new("another.000001", 4);
         assert!(!old.has_reached(&new) && !new.is_before(&old));
         assert!(BinlogPosition::default().is_before(&new));
     }

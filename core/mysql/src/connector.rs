@@ -166,7 +166,8 @@ impl Connector {
                 &[UNKNOWN_VARIABLE, PRIVILEGE_NEEDED],
             ),
         ];
-        let (mut requests, mut tolerated) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut tolerated = Vec::new();
         for (statements, errors) in settings {
             requests.extend(statements.into_iter().map(|sql| vec![sql]));
             tolerated.resize(requests.len(), errors);

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_lock_wait_timeout_without_its_number_is_retried() {
-        let (message, state) = ("lock wait timeout".to_owned(), "HY000".to_owned());
+        let message = "lock wait timeout".to_owned();
+        let state = "HY000".to_owned();
         let error = mysql_async::Error::Server(mysql_async::ServerError { code: 1105, message, state });
         assert!(number(&error).is_some_and(is_lock_timeout));
         assert_eq!(retry(&error), Retry::Backoff);
@@ -147,7 +148,8 @@ mod tests {
     #[test]
     fn a_full_disk_is_waited_for_whichever_way_it_is_told() {
         for code in [1021, 1114] {
-            let (message, state) = ("The table 't' is full".to_owned(), "HY000".to_owned());
+            let message = "The table 't' is full".to_owned();
+            let state = "HY000".to_owned();
             let error = mysql_async::Error::Server(mysql_async::ServerError { code, message, state });
             assert_eq!(retry(&error), Retry::Backoff, "{code}");
             assert!(!ends_connection(code));

@@ -128,7 +128,8 @@ impl Inspector {
     ) -> Result<Vec<bool>> {
         let conn = &mut self.conn;
         let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
-        let (mut are_exact, mut n_rows) = (Vec::new(), 0_u64);
+        let mut are_exact = Vec::new();
+        let mut n_rows = 0_u64;
         for query_idx in 0..n_queries {
             // An error at the start of a result is only reported by `next`.
             let has_result = result.columns().is_some();

@@ -30,7 +30,8 @@ pub struct Pair<'a> {
 impl Pair<'_> {
     /// Refuses a replica that is stopped, filters or reorders changes, or has transactions of its own.
     pub async fn check(&mut self) -> Result<()> {
-        let (primary, replica) = (self.primary.facts(), self.replica.facts());
+        let primary = self.primary.facts();
+        let replica = self.replica.facts();
         let flavor = primary.flavor;
         self.refuse((primary.identity() == replica.identity()).then_some(ReplicaProblem::IsPrimary))?;
         let have_gtids = [primary, replica].iter().all(|it| it.flavor == flavor && it.log_bin && it.has_gtid());
@@ -56,7 +57,8 @@ impl Pair<'_> {
             Flavor::MySql => "WAIT_FOR_EXECUTED_GTID_SET",
             Flavor::MariaDb => "MASTER_GTID_WAIT",
         };
-        let (gtids, seconds) = (wanted.to_string(), limit.as_secs());
+        let gtids = wanted.to_string();
+        let seconds = limit.as_secs();
         let sql = format!("SELECT {function}({}, 1)", literal(&gtids));
         for second in 0..seconds {
             if self.replica.query::<Option<i64>>(&sql).await? == [Some(0)] {
@@ -97,7 +99,8 @@ impl Pair<'_> {
 
     /// A view's GTIDs come from the replica's binlog, so that must have every transaction.
     async fn check_binlog_filters(&mut self) -> Result<()> {
-        let (facts, mut problem) = (self.replica.facts(), None);
+        let facts = self.replica.facts();
+        let mut problem = None;
         let has_new_syntax = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
         let sql = if has_new_syntax { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
         let judge = |row: &[Option<&[u8]>]| {

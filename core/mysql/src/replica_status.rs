@@ -134,7 +134,8 @@ impl Channel {
     }
 
     fn lag_behind(&self, received: &BinlogPosition) -> Option<ReplicaLag> {
-        let (primary, seconds) = (self.primary.clone(), self.seconds_behind);
+        let primary = self.primary.clone();
+        let seconds = self.seconds_behind;
         if !self.is_running {
             return Some(ReplicaLag::Stopped { primary });
         }

@@ -66,7 +66,9 @@ pub(super) fn problems(
     };
     let other_sources = seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
     let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
-    let (id, router, existing) = (subtask.id.source.as_str(), &rules.router, &target.tables);
+    let id = subtask.id.source.as_str();
+    let router = &rules.router;
+    let existing = &target.tables;
     let translator =
         &Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into())
             .with_binary_columns(&subtask.binary_columns);
@@ -97,7 +99,8 @@ impl CascadeSource<'_> {
             self.tables.iter().map(|it| (it.name.to_string().to_lowercase(), it)).collect();
         let mut problems = Vec::new();
         for table in self.tables {
-            let (name, Ok(table_def), Some(route)) = (&table.name, &table.table_def, route(table)) else { continue };
+            let name = &table.name;
+            let (Ok(table_def), Some(route)) = (&table.table_def, route(table)) else { continue };
             if !table_def.has_cascades() {
                 continue;
             }
@@ -198,7 +201,8 @@ mod tests {
         let merged = TableName::new("all", "c");
         let check = |tables: &str, extracts: bool, has_other_source: bool, target_columns: &str| {
             let extract = ExtractSchema { schema_regexp: "(.*)".into(), target_column: "shard".into() };
-            let (schema_pattern, target_schema) = ("*".into(), "all".into());
+            let schema_pattern = "*".into();
+            let target_schema = "all".into();
             let rule =
                 Rule { schema_pattern, target_schema, extract_schema: extracts.then_some(extract), ..Rule::default() };
             let table = |name: &str| SourceTable {

@@ -25,7 +25,8 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
             *n_shards.entry(at).or_default() += 1;
         }
     }
-    let (mut holders, mut collisions) = (BTreeMap::new(), BTreeMap::new());
+    let mut holders = BTreeMap::new();
+    let mut collisions = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let mut server = Inspector::connect(subtask.copy_from()).await?;
@@ -77,7 +78,8 @@ pub(super) fn advice(shard: &SourceTable, target_exists: bool) -> String {
 
 /// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key there.
 fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
-    let (at, table_def) = (table.target.as_ref().ok()?, table.table_def.as_ref().ok()?);
+    let at = table.target.as_ref().ok()?;
+    let table_def = table.table_def.as_ref().ok()?;
     let column = &table_def.columns.iter().find(|column| column.auto_increment)?.name;
     let merged = shared_keys(table, target.tables.get(at).and_then(|table| table.as_ref().ok()))?;
     let is_counter = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));

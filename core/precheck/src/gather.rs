@@ -152,7 +152,8 @@ pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> 
         Some(flavor) => flavor,
         None => facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor,
     };
-    let (connector, nobody) = (Connector::new(&subtask.target, Purpose::Check), ClusterId(String::new()));
+    let connector = Connector::new(&subtask.target, Purpose::Check);
+    let nobody = ClusterId(String::new());
     Ok(FenceTarget::new(&connector, subtask.meta_schema.clone(), subtask.id.clone(), nobody, Epoch(0), "", flavor))
 }
 
@@ -169,7 +170,9 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let facts = facts(&mut conn).await?;
     let grants = grants::read(&mut conn, &facts).await?;
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
-    let (mut tables, mut ghosts, mut schemas) = (Vec::new(), Vec::new(), Vec::new());
+    let mut tables = Vec::new();
+    let mut ghosts = Vec::new();
+    let mut schemas = Vec::new();
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let all_schemas = schema::schemas(&mut conn).await?;

@@ -149,7 +149,8 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
             )
         }
         Err(conflict) => {
-            let (one, other) = (&shards.get(conflict.tables.0)?.name, &shards.get(conflict.tables.1)?.name);
+            let one = &shards.get(conflict.tables.0)?.name;
+            let other = &shards.get(conflict.tables.1)?.name;
             format!("shards {one} and {other} cannot be merged into {at}: {}", conflict.difference)
         }
     };

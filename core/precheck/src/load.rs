@@ -58,7 +58,8 @@ pub(super) async fn read(
 /// Completes the `findings` of [`read`] with those that depend on the target.
 pub(super) fn check(subtask: &SubtaskConfig, seen: &Both, mut findings: Vec<Finding>) -> Check {
     findings.extend(unknown_collations(seen));
-    let (desc, extra) = ("check whether the dump can be loaded", format!("source {}", subtask.id.source));
+    let desc = "check whether the dump can be loaded";
+    let extra = format!("source {}", subtask.id.source);
     Check::new("dump files check", desc, findings, "", extra)
 }
 
@@ -93,7 +94,8 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
 }
 
 async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Start) -> Vec<Finding> {
-    let (mut findings, position) = (Vec::new(), &start.location.position);
+    let mut findings = Vec::new();
+    let position = &start.location.position;
     if subtask.meta.is_some() && !start.is_meta {
         findings
             .push(Finding::warn(format!("`meta` is ignored: replication starts at the dump's position {position}")));
@@ -117,7 +119,8 @@ async fn position_problem(
     source: &GatheredSource,
     start: &Start,
 ) -> dm_mysql::Result<Option<Finding>> {
-    let (position, gtids) = (&start.location.position, start.location.gtid.as_ref().filter(|_| subtask.enable_gtid));
+    let position = &start.location.position;
+    let gtids = start.location.gtid.as_ref().filter(|_| subtask.enable_gtid);
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let files = schema::binary_logs(&mut conn).await?;
     let _closed = conn.disconnect().await;

@@ -67,12 +67,13 @@ pub async fn of_task(
     }
     let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
     if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
-        let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
+        let desc = "check whether shards have the same keys";
+        let check = collisions::find(subtasks, seen).boxed();
         probes.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
     }
     if subtasks.iter().any(copies) {
-        let (desc, check) =
-            ("check whether the key ranges of shards overlap", key_ranges::find(subtasks, seen).boxed());
+        let desc = "check whether the key ranges of shards overlap";
+        let check = key_ranges::find(subtasks, seen).boxed();
         probes.push((("auto_increment_ID", key_ranges::NAME, desc, check), String::new()));
     }
     probes.retain(|((item, ..), _)| !is_ignored(item));
@@ -111,10 +112,8 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
     if subtask.mode.has_dump() {
         let extra = ExtraArgs::parse(&subtask.dump.extra_args).unwrap_or_default();
         let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
-        let (desc, check) = (
-            "check whether the source allows enough connections",
-            connections(subtask.copy_from(), n_needed, CheckState::Fail),
-        );
+        let desc = "check whether the source allows enough connections";
+        let check = connections(subtask.copy_from(), n_needed, CheckState::Fail);
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
         if subtask.mode.has_load() {
             let desc = "check whether the copy needs a read view for a long time";
@@ -166,7 +165,8 @@ async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -
     const HIDDEN: &str = "SHOW GLOBAL VARIABLES \
         WHERE variable_name = 'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
     let is_hidden = Inspector::connect(&subtask.from).await?.read_rows(HIDDEN, |_| ()).await? > 0;
-    let (mut target, mut findings) = (Inspector::connect(&subtask.target).await?, Vec::new());
+    let mut target = Inspector::connect(&subtask.target).await?;
+    let mut findings = Vec::new();
     for table in tables {
         if target.read_rows(&format!("SELECT 1 FROM {table} LIMIT 1"), |_| ()).await? > 0 {
             let text = format!(
@@ -214,8 +214,8 @@ pub(super) async fn start_problem(
     let problem = match GtidSet::parse(flavor, &meta.binlog_gtid) {
         Err(error) => Some(format!("{gtids} is not valid: {error}")),
         Ok(set) if subtask.enable_gtid && !set.is_empty() => {
-            let (executed, purged) =
-                (schema::gtid_executed(&mut conn, flavor).await?, schema::gtid_purged(&mut conn, flavor).await?);
+            let executed = schema::gtid_executed(&mut conn, flavor).await?;
+            let purged = schema::gtid_purged(&mut conn, flavor).await?;
             match (schema::has_executed(&mut conn, &set).await?, subtask.enable_relay || set.contains_set(&purged)) {
                 (false, _) => Some(format!("{gtids} has transactions that the source lacks: {}", set.minus(&executed))),
                 (true, false) => {

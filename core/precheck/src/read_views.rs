@@ -64,7 +64,8 @@ pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSour
     let table_defs = source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?)));
     let order = CopyOrder::new(table_defs, keys, filters);
     let copied = |name: &TableName| {
-        let (one_view, needs_first_view) = (order.one_view(name), order.needs_first_view(name));
+        let one_view = order.one_view(name);
+        let needs_first_view = order.needs_first_view(name);
         Some(CopiedTable { name: name.clone(), n_bytes: *sizes.get(name)?, one_view, needs_first_view })
     };
     Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
@@ -72,7 +73,8 @@ pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSour
 
 /// Why `task-mode: full` cannot use the binlog. The worker decides that when it starts, and logs its reason.
 fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<&'static str> {
-    let (facts, targets) = (&source.facts, BTreeSet::from_iter(source.tables.iter().map(|it| &it.target)));
+    let facts = &source.facts;
+    let targets = BTreeSet::from_iter(source.tables.iter().map(|it| &it.target));
     let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
     let reasons = [
         (!full_row_logging(facts).is_empty(), "the source has no binlog with full row images"),
@@ -94,7 +96,8 @@ fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Fin
         return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
     }
     let finding = |CopiedTable { name, n_bytes, one_view, .. }: &CopiedTable| {
-        let (reason, size) = ((*one_view)?, bytes(*n_bytes));
+        let reason = (*one_view)?;
+        let size = bytes(*n_bytes);
         let fix = match reason {
             OneView::NoKey => "Add a primary key",
             OneView::KeyType => "Give it a primary key of integer, date or VARCHAR columns that are not generated",

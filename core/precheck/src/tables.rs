@@ -388,7 +388,8 @@ mod tests {
             ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"]
                 .map(|setting| primary_key(setting, source, existing).map(|(severity, _)| severity))
         };
-        let (fail, warn) = (Some(CheckState::Fail), Some(CheckState::Warn));
+        let fail = Some(CheckState::Fail);
+        let warn = Some(CheckState::Warn);
         assert_eq!(judged(&keyless, None), [fail; 3]);
         assert_eq!(judged(&unique, None), [fail, None, None]);
         assert_eq!(judged(&keyless, Some(&primary)), [None; 3]);

@@ -113,7 +113,9 @@ pub(super) fn few_ids<'a>(
 /// The statements that give `data_type` to a column, and to all that refer to it directly or indirectly. A server alters
 /// no column of a foreign key, so those keys are dropped meanwhile.
 fn widening(name: &TableName, column: &Column, data_type: &DataType, tables: &[(&TableName, &Table)]) -> Vec<String> {
-    let (mut drops, mut modifications, mut additions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut drops = Vec::new();
+    let mut modifications = Vec::new();
+    let mut additions = Vec::new();
     let mut pending = vec![(name, column)];
     while let Some((parent, column)) = pending.pop() {
         let wide = Column { data_type: data_type.clone(), ..column.clone() };
@@ -166,7 +168,8 @@ mod tests {
         let table = |of: &str| {
             dm_ddl::table::parse_create(&format!("CREATE TABLE t (j {of})"), dm_ddl::SqlMode::default()).unwrap().2
         };
-        let (json, text) = (table("JSON"), table("LONGTEXT"));
+        let json = table("JSON");
+        let text = table("LONGTEXT");
         assert!(changed_values(&json, None)[0].contains("DECIMAL"));
         assert!(changed_values(&text, Some(&json))[0].contains("rewrites the text"));
         assert!(changed_values(&json, Some(&text)).is_empty() && changed_values(&text, None).is_empty());
@@ -188,7 +191,8 @@ mod tests {
     fn the_fix_for_a_narrow_id_widens_the_columns_that_refer_to_it() {
         let table = |sql: &str| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
         let child = table("CREATE TABLE c (p TINYINT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id))");
-        let (name, child_name) = (TableName::new("s", "t"), TableName::new("s", "c"));
+        let name = TableName::new("s", "t");
+        let child_name = TableName::new("s", "c");
         let create = "CREATE TABLE t (id TINYINT AUTO_INCREMENT KEY)";
         let warning = few_ids(&name, create, IdMode::MySql, None, [(&child_name, &child)].into_iter()).unwrap();
         let statements = Vec::from_iter(warning.split("ALTER TABLE ").skip(1).map(str::to_lowercase));

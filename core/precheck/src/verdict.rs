@@ -244,7 +244,8 @@ impl PrecheckResult {
 
     /// `results` has only failures and warnings; ids are the positions in the order of the checks.
     pub fn json(&self) -> String {
-        let (shown, mut results) = (self.shown(), Vec::new());
+        let shown = self.shown();
+        let mut results = Vec::new();
         for (id, check) in shown.iter().enumerate() {
             let errors = Vec::from_iter(check.findings.iter().filter(|it| it.severity != CheckState::Success));
             if errors.is_empty() {

@@ -87,7 +87,8 @@ fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Serv
 
 /// Clones in containers can agree even in their host names and ports, so the start times must agree too.
 fn is_same_server(one: &Server, other: &Server) -> bool {
-    let (one, other) = (one.facts(), other.facts());
+    let one = one.facts();
+    let other = other.facts();
     one.identity() == other.identity() && one.server_start.abs_diff(other.server_start) <= 5
 }
 
@@ -164,7 +165,8 @@ impl<'a> Target<'a> {
 
     /// The distinct values of a column in the task's rows of a meta table.
     async fn meta(&mut self, table: &str, column: &str, condition: &str) -> Result<Vec<String>> {
-        let (table, task) = (TableName::new(META_SCHEMA, table), literal(self.task));
+        let table = TableName::new(META_SCHEMA, table);
+        let task = literal(self.task);
         if !self.existing.contains(&table) {
             return Ok(Vec::new());
         }

@@ -46,7 +46,9 @@ pub(crate) async fn check(
     // The same output asks for each binlog that is needed, so the privileges are those of servers that have it.
     let has_binlog = expects_reverse_task(migration, target) || (target.facts().log_bin && !target.facts().is_tidb);
     let is_reversible = is_reversible(migration);
-    let (mut sides, mut unmatched, mut may_have_objects) = (Vec::new(), None, false);
+    let mut sides = Vec::new();
+    let mut unmatched = None;
+    let mut may_have_objects = false;
     for ((source, server), tables) in migration.sources.iter().zip(sources).zip(selected) {
         let mut side = Side::read(server, source.database_patterns(), tables).await?;
         side.plan_source(migration, is_reversible);
@@ -129,7 +131,8 @@ impl<'a> Side<'a> {
 
     fn plan_source(&mut self, migration: &Migration, is_reversible: bool) {
         let facts = self.server.facts();
-        let (platform, is_read_only) = (facts.platform(), facts.read_only);
+        let platform = facts.platform();
+        let is_read_only = facts.read_only;
         let mut essential = self.lacking_now(&[Duty::ReadTables]);
         if !migration.copy_only {
             essential.extend(self.lacking_now(Duty::STREAM));
@@ -185,7 +188,9 @@ impl<'a> Side<'a> {
         let visible = self.server.column("SHOW DATABASES").await?;
         let Some((pattern, similar)) = source.unmatched_pattern(&visible) else { return Ok(None) };
         let hint = similar.map(|name| format!("; the nearest name is `{name}`")).unwrap_or_default();
-        let (title, name, grants) = (&self.server.title, self.grants.account(), &self.grants);
+        let title = &self.server.title;
+        let name = self.grants.account();
+        let grants = &self.grants;
         if grants.allow(Duty::ListDatabases) || grants.allow_on_database(Duty::ReadTables, pattern) {
             let text = format!("no database of {title} matches `{pattern}`{hint}");
             return Err(refusal(NO_TABLES, text).with_workaround("Correct the name of the database."));

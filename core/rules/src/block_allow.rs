@@ -79,7 +79,8 @@ impl BlockAllowList {
                 .collect::<Result<_, _>>()
                 .map_err(in_field(field))
         };
-        let (do_dbs, ignore_dbs) = (schemas("do-dbs", &rule.do_dbs)?, schemas("ignore-dbs", &rule.ignore_dbs)?);
+        let do_dbs = schemas("do-dbs", &rule.do_dbs)?;
+        let ignore_dbs = schemas("ignore-dbs", &rule.ignore_dbs)?;
         let except_dbs = schemas("except-dbs", &rule.except_dbs)?;
         let mut tables = |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
             let pair = |pair: &TablePattern| {

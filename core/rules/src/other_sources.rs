@@ -40,7 +40,8 @@ impl OtherSources {
             Some(case) => std::slice::from_ref(case),
             None => &[CaseSensitivity::Sensitive, CaseSensitivity::Insensitive],
         };
-        let (mut compiled, mut regexes) = (Vec::new(), Regexes::default());
+        let mut compiled = Vec::new();
+        let mut regexes = Regexes::default();
         for (source, allowed, routes) in sources {
             for case in cases {
                 let allowed = BlockAllowList::compile_with(allowed, *case, &mut regexes)?;
@@ -79,7 +80,8 @@ mod tests {
     #[test]
     fn one_source_with_a_way_is_enough_whatever_its_case() {
         let allowed = |db: &str| block_allow::Rule { do_dbs: vec![db.to_owned()], ..block_allow::Rule::default() };
-        let (shop, other) = (allowed("Shop"), allowed("other"));
+        let shop = allowed("Shop");
+        let other = allowed("other");
         let route = route::Rule {
             schema_pattern: "other".to_owned(),
             target_schema: "crm".to_owned(),

@@ -295,7 +295,8 @@ fn labels(rules: &[&CompiledRoute]) -> String {
 }
 
 fn in_field(rule: &Rule, field: &'static str) -> impl FnOnce(PatternError) -> Error {
-    let (schema_pattern, table_pattern) = (rule.schema_pattern.clone(), rule.table_pattern.clone());
+    let schema_pattern = rule.schema_pattern.clone();
+    let table_pattern = rule.table_pattern.clone();
     move |source| Error::Route { schema_pattern, table_pattern, field, source }
 }
 

@@ -80,7 +80,8 @@ mod tests {
 
     /// Which of two shards can be told from the other. A mark is written as `column=value …`.
     fn apart(shards: [&str; 2]) -> [bool; 2] {
-        let (target, mut marks) = (TableName::new("s", "all"), ShardMarks::default());
+        let target = TableName::new("s", "all");
+        let mut marks = ShardMarks::default();
         let tables = ["a", "b"].map(|name| TableName::new("s", name));
         for (table, text) in tables.iter().zip(shards) {
             let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
@@ -118,11 +119,13 @@ mod tests {
             extract_source: Some(extract),
             ..route::Rule::default()
         }];
-        let (router, table) = (Router::compile(&routes, CaseSensitivity::Sensitive).unwrap(), TableName::new("s", "t"));
+        let router = Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
+        let table = TableName::new("s", "t");
         let mut marks = ShardMarks::default();
         marks.add(&table, &table, &router.route_table(&table, "mysql-10").unwrap().extracted);
         for (other, is_apart) in [("mysql-20", true), ("mysql-11", false)] {
-            let (id, allowed) = (SourceId::parse(other).unwrap(), block_allow::Rule::default());
+            let id = SourceId::parse(other).unwrap();
+            let allowed = block_allow::Rule::default();
             let sources = OtherSources::compile([(&id, &allowed, &routes[..])], None).unwrap();
             let others = OtherWriters { in_this_source: false, in_other_sources: Some(&sources) };
             assert_eq!(marks.distinguish(&router, &table, &table, others), is_apart, "{other}");

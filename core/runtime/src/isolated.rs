@@ -36,7 +36,8 @@ pub enum Error {
 pub async fn run<T: Send + 'static>(name: &str, future: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
     let n_threads = thread::available_parallelism().map_or(1, NonZero::get).min(MAX_THREADS);
     let runtime = threads::build(name, n_threads).map_err(Error::Start)?;
-    let (task, metrics) = (runtime.spawn(future.in_current_span()), runtime.metrics());
+    let task = runtime.spawn(future.in_current_span());
+    let metrics = runtime.metrics();
     let _runtime = ShutdownOnDrop(Some(runtime));
     let output = task.await.map_err(|_| Error::Panicked)?;
     let deadline = Instant::now() + LINGER;

@@ -110,7 +110,8 @@ impl CpuUsage {
     /// Of the last complete interval; before that, since the start.
     pub fn percent(&self) -> f64 {
         let mut span = self.span.lock();
-        let (took, used) = (span.since.elapsed(), cpu_time());
+        let took = span.since.elapsed();
+        let used = cpu_time();
         let percent = used.saturating_sub(span.used).as_secs_f64() / took.as_secs_f64().max(0.001) * 100.0;
         if took >= CPU_SPAN {
             *span = SampleSpan { since: Instant::now(), used, percent };
@@ -187,7 +188,8 @@ mod tests {
     fn metrics_have_the_names_they_were_registered_with() {
         let metrics = Metrics::new();
         metrics.register(|registry| {
-            let (errors, jobs) = (Counter::<u64>::default(), Counter::<u64>::default());
+            let errors = Counter::<u64>::default();
+            let jobs = Counter::<u64>::default();
             errors.inc();
             registry.register("syncer_exit_with_error_count", "exits", errors);
             registry.register("syncer_added_jobs_total", "jobs", jobs);

@@ -179,7 +179,9 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
         prepare(&stream);
         let Ok(service) = make.call(peer).await;
         let slot = Arc::new(slot);
-        let (builder, watcher, kill) = (builder.clone(), graceful.watcher(), shutdown.kill.clone());
+        let builder = builder.clone();
+        let watcher = graceful.watcher();
+        let kill = shutdown.kill.clone();
         let tls = tls.clone();
         tokio::spawn(async move {
             let mark = |name: Option<PeerNames>| {

@@ -37,7 +37,8 @@ impl Alter<'_> {
     /// collation.
     pub(crate) fn ends_at(&self, reached: &Table) -> bool {
         ElementKey::all(self.to, reached).iter().all(|element| {
-            let (wanted, got) = (element.of(self.to), element.of(reached));
+            let wanted = element.of(self.to);
+            let got = element.of(reached);
             wanted.is_same(&got) && (!wanted.differs_in_collation(&got) || element.of(self.from).is_absent())
         })
     }
@@ -46,9 +47,11 @@ impl Alter<'_> {
     /// text.
     fn print(&self, history: &History) -> Vec<String> {
         let from = renamed(self.from, self.renames);
-        let (mut dropped, mut clauses) = (Vec::new(), Vec::new());
+        let mut dropped = Vec::new();
+        let mut clauses = Vec::new();
         for element in ElementKey::all(self.to, &from) {
-            let (old, new) = (element.of(&from), element.of(self.to));
+            let old = element.of(&from);
+            let new = element.of(self.to);
             let rename = self.renames.iter().find(|(_, new)| ElementKey::column(new) == element);
             if old.is_same(&new) && !old.differs_in_collation(&new) && rename.is_none() {
                 continue;
@@ -82,7 +85,9 @@ impl Alter<'_> {
     }
 
     fn options(&self) -> Vec<String> {
-        let (from, to, mut clauses) = (self.from, self.to, Vec::new());
+        let from = self.from;
+        let to = self.to;
+        let mut clauses = Vec::new();
         if let Some(charset) = to.default_charset()
             && (&from.charset, &from.collation) != (&to.charset, &to.collation)
         {

@@ -118,7 +118,8 @@ impl<'a> ShardClass<'a> {
     /// Divides the class by the entry of the DDL log that each shard `repeats`.
     pub(crate) fn split(self, repeats: impl Fn(&Shard) -> Option<usize>) -> Vec<Self> {
         let class = |waiters: Vec<Waiter<'a>>| {
-            let (repeats, ddl) = (repeats(&waiters[0].ticket.shard), self.ddl.clone());
+            let repeats = repeats(&waiters[0].ticket.shard);
+            let ddl = self.ddl.clone();
             Self { ddl: if repeats.is_some() { ddl.without_switch() } else { ddl }, waiters, repeats }
         };
         grouped(self.waiters, |waiter| repeats(&waiter.ticket.shard)).into_iter().map(class).collect()
@@ -131,7 +132,8 @@ impl<'a> ShardClass<'a> {
 
     /// Classes with equal keys form a cohort. `cut` lists the columns whose values the DDL may have truncated.
     fn key(&self) -> (&'static str, Vec<String>) {
-        let (ddl, (_, after)) = (&self.ddl, self.waiters[0].after);
+        let ddl = &self.ddl;
+        let (_, after) = self.waiters[0].after;
         let Some((_, before)) = self.waiters[0].before else {
             let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
             let keys = after.unique_keys().map(print::index);
@@ -154,7 +156,8 @@ impl<'a> ShardClass<'a> {
 
 /// Groups items by key. The groups are ordered by their first item.
 fn grouped<T, K: Ord>(items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
-    let (mut positions, mut groups) = (BTreeMap::new(), Vec::<Vec<T>>::new());
+    let mut positions = BTreeMap::new();
+    let mut groups = Vec::<Vec<T>>::new();
     for item in items {
         let at = *positions.entry(key(&item)).or_insert(groups.len());
         match groups.get_mut(at) {

@@ -33,7 +33,8 @@ pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
     let wider = |covers: fn(&Column, &Column) -> bool| {
         covers(one, other).then_some(one).or_else(|| covers(other, one).then_some(other))
     };
-    let (by_type, by_charset) = (wider(covers_type)?, wider(covers_charset)?);
+    let by_type = wider(covers_type)?;
+    let by_charset = wider(covers_charset)?;
     is_same_kind(one, other).then(|| Column {
         data_type: by_type.data_type.clone(),
         unsigned: by_type.unsigned,
@@ -110,7 +111,8 @@ fn is_same_kind(one: &Column, other: &Column) -> bool {
 
 fn covers_charset(wide: &Column, narrow: &Column) -> bool {
     let (Some(wide), Some(narrow)) = (&wide.charset, &narrow.charset) else { return true };
-    let (wide, narrow) = (standard_name(wide), standard_name(narrow));
+    let wide = standard_name(wide);
+    let narrow = standard_name(narrow);
     wide == narrow || (wide == "utf8mb4" && narrow == "utf8mb3")
 }
 

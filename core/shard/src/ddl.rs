@@ -72,7 +72,8 @@ impl AnalyzedDdl {
             {
                 continue;
             }
-            let (old, new) = (element.of(before), element.of(after));
+            let old = element.of(before);
+            let new = element.of(after);
             let written = match &new {
                 Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),

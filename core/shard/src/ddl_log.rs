@@ -209,7 +209,8 @@ impl LoggedDdl {
             (Effect::Gradual, ddl.changes.iter().map(describe).collect())
         };
         let columns = ddl.changes.iter().filter_map(|change| Some((change.element.clone(), ColumnEvent::of(change)?)));
-        let (before, change) = (Fingerprint::of_table(before), Fingerprint::of_parts(parts));
+        let before = Fingerprint::of_table(before);
+        let change = Fingerprint::of_parts(parts);
         Some(Self { before, change, effect, columns: columns.collect() })
     }
 
@@ -260,6 +261,7 @@ impl ColumnEvent {
 }
 
 fn describe_column(column: &Column) -> String {
-    let (name, null) = (column.name.to_ascii_lowercase(), if column.nullable { "null" } else { "not null" });
+    let name = column.name.to_ascii_lowercase();
+    let null = if column.nullable { "null" } else { "not null" };
     format!("{name} {} {null} {}", column::type_name(column), column::initial_value(column).unwrap_or_default())
 }

@@ -105,7 +105,8 @@ impl<'a> Draft<'a> {
                     rollout.announce_actual(shard, table);
                 }
             }
-            let (element, current) = (&rollout.element, rollout.element.of(&from));
+            let element = &rollout.element;
+            let current = rollout.element.of(&from);
             // `may_contract`: some DDL has asked to drop or narrow the element. `covers` ensures that what the shards
             // still need is narrower than what the target has.
             if rollout.may_contract
@@ -143,7 +144,8 @@ impl<'a> Draft<'a> {
     pub(crate) fn settle(&mut self) {
         let Record { table_def, history, .. } = &mut self.record;
         history.rollouts.retain(|rollout| {
-            let (current, parties) = (rollout.element.of(table_def), rollout.parties(&self.writers));
+            let current = rollout.element.of(table_def);
+            let parties = rollout.parties(&self.writers);
             !self.undefined.is_empty() || parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
         });
         // `released` lists which shards have passed a change in pessimistic mode. Forget changes that all have passed.

@@ -71,7 +71,8 @@ impl Bucket {
     }
 
     fn refill(&mut self, now: Duration) {
-        let (rate, elapsed) = (self.rate as f64, now.saturating_sub(self.refilled_at));
+        let rate = self.rate as f64;
+        let elapsed = now.saturating_sub(self.refilled_at);
         self.balance = (self.balance + rate * elapsed.as_secs_f64()).min(rate * BURST.as_secs_f64());
         self.refilled_at = now;
     }
@@ -92,7 +93,9 @@ mod tests {
     #[test]
     fn the_rate_holds_after_an_idle_hour_and_with_late_wake_ups() {
         for (rate, batch, late_ms) in [(10, 1, 1), (1_000, 1, 300), (1_000, 400, 1), (50 << 20, 8_000, 20)] {
-            let (mut bucket, mut now, mut total) = (bucket(rate), HOUR, 0);
+            let mut bucket = bucket(rate);
+            let mut now = HOUR;
+            let mut total = 0;
             while now < HOUR + WINDOW {
                 bucket.charge(now, batch);
                 total += batch;

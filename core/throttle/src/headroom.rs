@@ -28,7 +28,8 @@ impl Headroom {
     /// their thresholds, and the sources are idle. A server that cannot be measured is neither.
     /// The readers of `own` do not count as load.
     pub async fn watch(&self, sources: &[&DbConfig], target: &DbConfig, own: &Limiter, report: impl Fn(bool)) -> ! {
-        let (mut settings, origin) = (self.0.subscribe(), Instant::now());
+        let mut settings = self.0.subscribe();
+        let origin = Instant::now();
         let mut activities = Vec::from_iter(sources.iter().map(|_| Activity::default()));
         loop {
             let mut servers = settings.borrow_and_update().as_ref().map(|it| Server::all(it, sources, target));

@@ -35,7 +35,8 @@ struct Entry {
 impl Digest {
     /// `only`: one of the sets that [`rereads`](Self::rereads) has returned.
     pub fn new(only: Option<BTreeSet<usize>>) -> Self {
-        let (sums, sizes) = (vec![0; N_BUCKETS], vec![0; N_BUCKETS]);
+        let sums = vec![0; N_BUCKETS];
+        let sizes = vec![0; N_BUCKETS];
         Self { n_rows: 0, sums, sizes, n_bytes: 0, only, entries: Vec::new(), keys: Vec::new() }
     }
 
@@ -44,7 +45,8 @@ impl Digest {
         if self.only.as_ref().is_some_and(|only| !only.contains(&bucket)) {
             return;
         }
-        let (row_hash, size) = (hash(&row.bytes), row.key_len + size_of::<Entry>());
+        let row_hash = hash(&row.bytes);
+        let size = row.key_len + size_of::<Entry>();
         self.n_rows += 1;
         self.sums[bucket] = self.sums[bucket].wrapping_add(row_hash);
         self.sizes[bucket] += size;

@@ -196,7 +196,8 @@ mod tests {
     use super::*;
 
     fn half_scanned() -> (Ledger, TableName) {
-        let (mut ledger, name) = (Ledger::default(), TableName::new("s", "t"));
+        let mut ledger = Ledger::default();
+        let name = TableName::new("s", "t");
         ledger.set_tables([(name.clone(), name.clone())].into());
         ledger.begin_scan(&name, UnixMillis(1));
         ledger.advance(&name, (1, None), 5);

@@ -61,7 +61,8 @@ impl Reader {
         let fields = || order.iter().map(|at| &self.fields[*at]);
         let list = join(fields().map(|field| field.expression.clone()), ", ");
         let sort = join(fields().map(|field| quote_identifier(&field.name)), ", ");
-        let (table, after) = (&self.side.name, self.beyond(lower, ">", ">"));
+        let table = &self.side.name;
+        let after = self.beyond(lower, ">", ">");
         format!("SELECT {list} FROM {table} WHERE {after} ORDER BY {sort} LIMIT 1 OFFSET {}", n_rows.saturating_sub(1))
     }
 
@@ -82,8 +83,8 @@ impl Reader {
     }
 
     pub fn chunk_query(&self, chunk: &Chunk) -> String {
-        let (lower, upper) =
-            (self.beyond(chunk.lower.as_ref(), ">", ">"), self.beyond(chunk.upper.as_ref(), "<", "<="));
+        let lower = self.beyond(chunk.lower.as_ref(), ">", ">");
+        let upper = self.beyond(chunk.upper.as_ref(), "<", "<=");
         self.select(&format!("{lower} AND {upper}"))
     }
 
@@ -104,8 +105,8 @@ impl Reader {
 
     /// A condition for exactly the rows of `key` for which the server has returned one of these [hashes](Self::key_hash).
     pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
-        let (mut near, hashes) =
-            (self.lookup_condition(std::slice::from_ref(key))?, hashes.iter().map(|it| quoting::literal(it)));
+        let mut near = self.lookup_condition(std::slice::from_ref(key))?;
+        let hashes = hashes.iter().map(|it| quoting::literal(it));
         // After `IN` with one value, TiDB would hash that value instead of the column, whatever the collation.
         if self.side.is_tidb {
             let searched =
@@ -214,7 +215,8 @@ impl Reader {
     /// A server refuses to compare a column with a string that its charset cannot hold (errors 1267, 1270, 1271).
     /// CONVERT substitutes `?`, which is harmless: a lookup may return too many rows, and a bound may be any value.
     fn literal(&self, field: &Field, value: &[u8]) -> Option<String> {
-        let (literal, table) = (literal::of(self.data_type(field), value)?, &self.side.table_def);
+        let literal = literal::of(self.data_type(field), value)?;
+        let table = &self.side.table_def;
         let Some(at) = field.column_idx.filter(|_| !literal.is_ascii() && !self.side.is_tidb) else {
             return Some(literal);
         };

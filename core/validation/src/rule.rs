@@ -162,7 +162,8 @@ impl Observation {
 
     /// The columns that differ, without those in which the target is merely newer, unless no other remains.
     fn damaged_columns(&self, plan: &TablePlan) -> Vec<String> {
-        let (all, uncommitted) = (self.columns(plan), plan.cells(&self.uncommitted.sample));
+        let all = self.columns(plan);
+        let uncommitted = plan.cells(&self.uncommitted.sample);
         let cells = plan.cells(&self.target.sample).into_iter().enumerate();
         let unexplained =
             cells.filter(|(at, cell)| !self.newer_fields.contains(at) && uncommitted.get(*at) != Some(cell));

@@ -58,7 +58,8 @@ impl ComparisonSide {
             }
             // A byte without a Unicode character would arrive as `?`. Such text is read as its own bytes.
             (_, Some(charset)) if !self.is_tidb && !is_part_of_unicode(charset) => {
-                let (utf8, own) = (format!("CONVERT({name} USING utf8mb4)"), format!("CAST({name} AS BINARY)"));
+                let utf8 = format!("CONVERT({name} USING utf8mb4)");
+                let own = format!("CAST({name} AS BINARY)");
                 let is_exact = format!("CAST(CONVERT({utf8} USING {charset}) AS BINARY) = {own}");
                 format!("IF({is_exact}, CAST({utf8} AS BINARY), CONCAT(x'ff', {own}))")
             }

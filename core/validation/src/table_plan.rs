@@ -159,7 +159,8 @@ impl<'a> Columns<'a> {
     fn of(sources: &'a [ComparisonSide], target: &'a ComparisonSide) -> Self {
         let sides = || [target].into_iter().chain(sources);
         let is_virtual = |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
-        let (mut columns, mut seen) = (Self::default(), std::collections::BTreeSet::new());
+        let mut columns = Self::default();
+        let mut seen = std::collections::BTreeSet::new();
         for name in sides().flat_map(ComparisonSide::column_names).filter(|name| seen.insert(name.to_ascii_lowercase()))
         {
             let is_migrated = |side: &ComparisonSide| {

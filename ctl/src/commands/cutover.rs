@@ -148,7 +148,8 @@ impl<'a> Invocation<'a> {
     /// `rollback`: the method, if it is a rollback that is checked.
     async fn dry_run(mut self, mut options: CutoverOptions, rollback: Option<&str>) -> Result<CommandOutput> {
         let mut shown = String::new();
-        let (task, compare) = (self.link.task.clone(), options.recompare);
+        let task = self.link.task.clone();
+        let compare = options.recompare;
         let mut response = loop {
             let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
             let observer = self.link.clone();
@@ -252,7 +253,8 @@ impl<'a> Invocation<'a> {
         };
         let mut status = response.cutover.take().unwrap_or(status);
         scripts::locate(self.script_dir, &status.task, status.checklist.as_mut());
-        let (directory, validation) = (self.script_dir, response.validation.as_ref());
+        let directory = self.script_dir;
+        let validation = response.validation.as_ref();
         let paths =
             scripts::write(directory, &status.task, &mut response.scripts, validation).unwrap_or_else(|error| {
                 say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("status")));

@@ -67,7 +67,8 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         args.proxy_addr.is_none() || !globals.names_master(),
         "--proxy-addr cannot be used with --master-addr; proxies connect to that cluster's masters directly"
     );
-    let (mut globals, mut local) = (globals.clone(), None);
+    let mut globals = globals.clone();
+    let mut local = None;
     if !globals.names_master() {
         ensure!(globals.tls.is_none(), "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL");
         let cluster = local.insert(LocalCluster::reserve(&migration, args.state_dir, args.port).await?);

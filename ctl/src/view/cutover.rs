@@ -95,7 +95,8 @@ impl Page {
     }
 
     fn item(&self, item: &CutoverItem) -> String {
-        let (title, state) = (one_line(&item.title), format!("{:STATE_WIDTH$}", one_line(&item.state)));
+        let title = one_line(&item.title);
+        let state = format!("{:STATE_WIDTH$}", one_line(&item.state));
         let summary = self.prose(2 + TITLE_WIDTH + STATE_WIDTH, &item.summary);
         let state = match item.state() {
             Some(ItemState::Ok) => good(state),
@@ -118,7 +119,8 @@ impl Page {
 
     fn finding(&self, indent: usize, finding: &CutoverFinding) -> String {
         let CutoverFinding { severity, code, msg, fix, command, id, accept_command } = finding;
-        let (severity, inner) = (one_line(severity), indent + 2);
+        let severity = one_line(severity);
+        let inner = indent + 2;
         // An id begins with the code.
         let label = if id.is_empty() { code.to_string() } else { id.clone() };
         let text = self.prose(inner, &format!("{severity}: {msg} ({label})"));
@@ -139,7 +141,8 @@ impl Page {
     }
 
     fn pause(&self, status: &CutoverStatus) -> String {
-        let (pause, limit) = (human::millis(status.downtime_ms), human::millis(status.max_downtime_ms));
+        let pause = human::millis(status.downtime_ms);
+        let limit = human::millis(status.max_downtime_ms);
         let pause = match (status.outage_began_at, status.in_outage) {
             (0, _) => None,
             (_, true) => Some(format!("Writes have been paused for {} (limit: {limit}).", bold(&pause))),

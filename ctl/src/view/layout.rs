@@ -28,7 +28,8 @@ pub(super) fn list(title: &str, items: impl IntoIterator<Item = impl AsRef<str>>
 /// Breaks text between words, into lines of at most `width` columns where possible. A command in backticks stays in one
 /// piece.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let (mut words, mut is_command) = (Vec::<String>::new(), false);
+    let mut words = Vec::<String>::new();
+    let mut is_command = false;
     for word in text.split_inclusive(' ') {
         match words.last_mut() {
             Some(command) if is_command => command.push_str(word),

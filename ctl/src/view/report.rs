@@ -62,7 +62,8 @@ fn conclusion(report: &ValidationReportResponse) -> String {
         Some(ShownVerdict::Incomplete) => "Not everything has been compared.",
         None => "",
     };
-    let (n_tables, found) = (report.tables.len(), counts(&report.tables));
+    let n_tables = report.tables.len();
+    let found = counts(&report.tables);
     format!("{meaning} Compared {n_rows} rows in {n_compared} of {n_tables} tables. Row differences: {found}.")
 }
 
@@ -136,7 +137,9 @@ impl Markup {
             Self::Html if rows.is_empty() => format!("<h2>{title}</h2>\n<p>None recorded.</p>\n"),
             Self::Html => {
                 let rows: Vec<String> = rows.iter().map(|row| format!("<tr><td>{}\n", row.join("<td>"))).collect();
-                let (id, head, body) = (title.to_lowercase(), header.join("<th>"), rows.concat());
+                let id = title.to_lowercase();
+                let head = header.join("<th>");
+                let body = rows.concat();
                 format!("<h2>{title}</h2>\n<table id=\"{id}\">\n<thead><tr><th>{head}\n<tbody>\n{body}</table>\n")
             }
         }
@@ -167,7 +170,8 @@ mod tests {
             differences: vec![ValidationError { key: name(), columns: vec![name()], ..Default::default() }],
             ..Default::default()
         };
-        let (html, text) = (html(&report), text(&report));
+        let html = html(&report);
+        let text = text(&report);
         assert!(!html.contains("<script") && html.contains("&lt;script&gt;"), "{html}");
         assert!(!text.contains("\x1b[2J") && !text.contains("\nVALID"), "{text}");
         assert!(text.contains("DIFFERENT: ") && text.contains("1 open"), "{text}");

@@ -22,7 +22,9 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
     if response.sources.is_empty() && response.msg.is_empty() {
         return "There are no sources yet; `operate-source create` adds one.".to_owned();
     }
-    let (mut rows, mut errors, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
+    let mut notes = Vec::new();
     let mut detached = Vec::new();
     for one in &response.sources {
         let source = one.source_status.clone().unwrap_or_default();

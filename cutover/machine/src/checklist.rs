@@ -117,7 +117,8 @@ impl Finding {
     ///
     /// The id stands for the whole text. If that has a counter or an abridged list, call [`about`](Self::about).
     pub fn new(severity: Severity, problem: &(impl Coded + 'static)) -> Self {
-        let (code, mut text) = (problem.code(), Chain(problem).to_string());
+        let code = problem.code();
+        let mut text = Chain(problem).to_string();
         let id = (severity == Severity::Blocks).then(|| FindingId::new(code.number, [&text]));
         if let Some(end) = (0..=MAX_TEXT_BYTES).rfind(|end| text.is_char_boundary(*end)).filter(|end| *end < text.len())
         {
@@ -268,7 +269,9 @@ impl Checklist {
         } else {
             format!("Not ready. What remains: {}.", remaining.join(", "))
         };
-        let (mut accepted, mut partial, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        let mut accepted = Vec::new();
+        let mut partial = Vec::new();
+        let mut unchecked = Vec::new();
         for item in &self.items {
             let title = item.topic.title();
             accepted.extend(item.n_accepted.map(|n_accepted| format!("{} of {title}", plural(n_accepted, "finding"))));

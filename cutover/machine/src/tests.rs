@@ -32,7 +32,8 @@ fn checklist(topic: Topic, severities: &[Severity]) -> Checklist {
 }
 
 fn success(step: Step) -> Event {
-    let (source_id, file) = (SourceId::parse("back").unwrap(), String::new());
+    let source_id = SourceId::parse("back").unwrap();
+    let file = String::new();
     let reverse = Some(ReverseTask { source_id, source_file: file.clone(), task_file: file });
     match step {
         Step::Check => {
@@ -95,7 +96,8 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
         Options { reverse: crate::options::Reverse::Never, ..with_commands() },
         Options { rollback: Some(Method::Compare), reverse: crate::options::Reverse::Never, ..Options::default() },
     ];
-    let (mut open, mut n_ends) = (Vec::from(variants.map(begin)), 0);
+    let mut open = Vec::from(variants.map(begin));
+    let mut n_ends = 0;
     open.extend_from_within(..);
     open.iter_mut().take(5).for_each(Cutover::involve_proxies);
     while let Some(cutover) = open.pop() {
@@ -152,7 +154,8 @@ fn a_rehearsal_resumes_the_traffic_once_the_source_is_writable() {
 #[test]
 fn a_new_leader_undoes_before_the_commit_point_and_finishes_after_it_but_not_when_it_is_late() {
     let mut cutover = begin(Options::default());
-    let (new, late) = (View { term: 2, ..VIEW }, UnixMillis(30_001 + GRACE_MS as i64));
+    let new = View { term: 2, ..VIEW };
+    let late = UnixMillis(30_001 + GRACE_MS as i64);
     run_until(&mut cutover, Some(Step::HandOver));
     assert_eq!(cutover.next(new), Next::Propose(Event::Undo(Cause::LeaderChanged)));
     // Also the leader that began it, if it was frozen for so long.
@@ -167,7 +170,8 @@ fn a_new_leader_undoes_before_the_commit_point_and_finishes_after_it_but_not_whe
 #[test]
 fn the_limit_and_a_lost_client_undo_only_before_the_commit_point() {
     let mut cutover = begin(Options { is_attended: true, ..Options::default() });
-    let (slow, alone) = (View { downtime_ms: 30_000, ..VIEW }, View { is_client_gone: true, ..VIEW });
+    let slow = View { downtime_ms: 30_000, ..VIEW };
+    let alone = View { is_client_gone: true, ..VIEW };
     assert_eq!(cutover.next(alone), Next::Propose(Event::Undo(Cause::ClientGone)));
     run_until(&mut cutover, Some(Step::Drain));
     let timed_out = Cause::TimedOut { step: Step::Drain, waiting_for: String::new() };

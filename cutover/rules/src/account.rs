@@ -135,7 +135,9 @@ impl Catalog {
 
     /// The accounts with these names, and the roles that they contain.
     fn with_contained(&self, names: impl IntoIterator<Item = String>) -> Vec<&Account> {
-        let (mut found, mut seen, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::from_iter(names));
+        let mut found = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut waiting = Vec::from_iter(names);
         while let Some(name) = waiting.pop() {
             if let Some(role) = self.find(&name).filter(|_| seen.insert(name.clone())) {
                 found.push(role);

@@ -83,7 +83,8 @@ impl Definition {
     pub fn unless_it_exists(&self) -> Self {
         let tokens = Tokens::in_context(&self.sql, &self.context());
         let name_idx = tokens.find(0, &["FUNCTION"]).map_or(0, |idx| idx + 1);
-        let (head, rest) = (tokens.slice(0..name_idx), tokens.slice(name_idx..tokens.len()));
+        let head = tokens.slice(0..name_idx);
+        let rest = tokens.slice(name_idx..tokens.len());
         Self { sql: format!("{head} IF NOT EXISTS {rest}"), ..self.clone() }
     }
 
@@ -104,7 +105,8 @@ impl Definition {
         let mut has_introducer = false;
         ascii_characters(stored, charset) == Some(ascii)
             && lexed.tokens.iter().all(|token| {
-                let (before, text) = (&self.sql[..token.span.start], &self.sql[token.span.start..token.span.end]);
+                let before = &self.sql[..token.span.start];
+                let text = &self.sql[token.span.start..token.span.end];
                 if token.kind == TokenKind::Text {
                     // In `_binary'…'`, the bytes count and not the characters.
                     return text.is_ascii() || !has_introducer;
@@ -123,7 +125,8 @@ impl Definition {
 
 /// `None` if a backslash precedes a multi-byte character: the server's lexer then skips only the first byte.
 fn ascii_characters(mut text: &[u8], charset: &str) -> Option<Vec<u8>> {
-    let (mut ascii, mut is_escaped) = (Vec::new(), false);
+    let mut ascii = Vec::new();
+    let mut is_escaped = false;
     while let Some((character, rest)) = text.split_at_checked(character_len(charset, text)) {
         match character {
             [byte] if byte.is_ascii() => ascii.push(*byte),

@@ -117,7 +117,8 @@ impl Mapping {
     fn of(task: &Coverage, source: &Catalog, lowers_names: bool) -> Result<Self> {
         let task = &Coverage { routes: without_star_routes(&task.routes), ..task.clone() };
         let (list, router) = task.compile()?;
-        let (mut databases, mut tables) = (source.databases.clone(), source.tables.clone());
+        let mut databases = source.databases.clone();
+        let mut tables = source.tables.clone();
         let matcher = Matcher(task.case);
         for rule in &task.routes {
             for database in routed_databases(task, rule, source)?.into_iter().filter(|it| list.allows_schema(it)) {
@@ -220,7 +221,8 @@ impl Mapping {
             let has_twin = |database: &str| {
                 patterns.clone().any(|it| it.tbl_name == pattern.tbl_name && matcher.matches(&it.db_name, database))
             };
-            let (is_name, mut stays) = (literal(&pattern.db_name).is_some(), true);
+            let is_name = literal(&pattern.db_name).is_some();
+            let mut stays = true;
             for (from, to) in self.renamed_databases() {
                 match (matcher.matches(&pattern.db_name, from), matcher.matches(&pattern.db_name, to)) {
                     (true, false) => renamed.push(TablePattern { db_name: escape(to), ..pattern.clone() }),
@@ -285,7 +287,8 @@ impl Mapping {
     /// Returns their names.
     fn exclude_foreign(&self, coverage: &mut Coverage, target: &Catalog) -> Result<Vec<String>> {
         let (list, _) = coverage.compile()?;
-        let (own_databases, own_tables) = (self.target_databases(), self.tables.values().collect::<BTreeSet<_>>());
+        let own_databases = self.target_databases();
+        let own_tables = self.tables.values().collect::<BTreeSet<_>>();
         let mut names = Vec::new();
         for database in &target.databases {
             if list.allows_schema(database) && !own_databases.contains(database.as_str()) {

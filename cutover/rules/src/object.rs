@@ -120,7 +120,8 @@ impl Creation {
         let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
         // The target may lack the collation.
         let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
-        let (mut references, mut unrouted) = (routed.references, Vec::new());
+        let mut references = routed.references;
+        let mut unrouted = Vec::new();
         for used in Name::all_in(&original) {
             match routes.objects.get(&used.resolve(&object.name.schema)) {
                 Some(target) => references.extend([target.clone()]),
@@ -226,7 +227,8 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
         if !ordered[refused_idx].object.kind.is_passive() {
             continue;
         }
-        let (name, title) = (ordered[refused_idx].name.clone(), ordered[refused_idx].title());
+        let name = ordered[refused_idx].name.clone();
+        let title = ordered[refused_idx].title();
         for (idx, user) in ordered.iter_mut().enumerate() {
             if user.refusal.is_none() && user.needs(&name) {
                 user.refusal = Some(format!("it needs {title}"));

@@ -51,7 +51,8 @@ impl Routes {
             return Err("it has a control character, which is not safe in a script");
         }
         let name = |idx: usize| identifier(tokens.get(idx)?.kind, text(idx));
-        let (mut routed, mut copied) = (Routed::default(), 0);
+        let mut routed = Routed::default();
+        let mut copied = 0;
         for (idx, token) in tokens.iter().enumerate() {
             let previous = idx.checked_sub(1).map_or("", text);
             let Some(first) = name(idx).filter(|_| !matches!(previous, "." | "@")) else { continue };

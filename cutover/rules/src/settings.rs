@@ -167,7 +167,8 @@ impl Settings {
     }
 
     fn variable(&self, target: &Self, name: &'static str) -> Option<SettingDifference> {
-        let (own, other) = (self.value(name)?, target.variables.get(name)?);
+        let own = self.value(name)?;
+        let other = target.variables.get(name)?;
         let is_lacking = |(variable, values): &(&str, &[&str])| *variable == name && !values.contains(&own);
         if target.product == Product::TiDb && VALUES_OF_TIDB.iter().any(is_lacking) {
             let text = format!("`{name}` = {own} has no effect, even where TiDB accepts it");
@@ -238,11 +239,12 @@ impl Settings {
     }
 
     fn sql_mode(&self, target: &Self) -> Option<SettingDifference> {
-        let (own, other) = (self.modes(), target.modes());
+        let own = self.modes();
+        let other = target.modes();
         let changes_meaning = |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
         let added = other.difference(&own).copied().filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
-        let (added, lost): (Vec<&str>, Vec<&str>) =
-            (added.collect(), own.difference(&other).copied().filter(changes_meaning).collect());
+        let added: Vec<&str> = added.collect();
+        let lost: Vec<&str> = own.difference(&other).copied().filter(changes_meaning).collect();
         let parts = [("has", &added), ("lacks", &lost)].into_iter().filter(|(_, modes)| !modes.is_empty());
         let parts: Vec<String> = parts.map(|(verb, modes)| format!("{verb} {}", modes.join(", "))).collect();
         let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
@@ -263,7 +265,8 @@ impl Settings {
     }
 
     fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
-        let (own, other) = (&self.connection_collation, &target.connection_collation);
+        let own = &self.connection_collation;
+        let other = &target.connection_collation;
         // The connection's collation also decides how literals and the results of functions compare.
         let changes_case = own.ends_with("_ci") != other.ends_with("_ci");
         let wanted = usage.unmatched(own, other).filter(|_| own != other).or(changes_case.then_some(own))?;
@@ -405,7 +408,8 @@ mod tests {
     fn the_values_of_a_difference_have_no_counter_and_omit_nothing() {
         let values =
             |source: &Settings, target| source.differences(&server(target), &Usage::default()).remove(0).values;
-        let (source, busier) = (server(""), Settings { n_peak_connections: 120, ..server("") });
+        let source = server("");
+        let busier = Settings { n_peak_connections: 120, ..server("") };
         assert_eq!(values(&source, "max_connections=99"), Some("99".to_owned()));
         assert_eq!(values(&busier, "max_connections=99"), Some("99".to_owned()));
         assert_ne!(values(&source, "init_connect=a"), values(&source, "init_connect=b"));

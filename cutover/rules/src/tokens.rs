@@ -75,7 +75,10 @@ impl<'a> Tokens<'a> {
 
     /// Splits at the commas outside parentheses, up to the end of the enclosing pair.
     pub(crate) fn list(&self, run: Range<usize>) -> Vec<Range<usize>> {
-        let (mut items, mut start, mut end, mut depth) = (Vec::new(), run.start, run.end, 0_usize);
+        let mut items = Vec::new();
+        let mut start = run.start;
+        let mut end = run.end;
+        let mut depth = 0_usize;
         for idx in run {
             match self.kind(idx) {
                 Some(TokenKind::Symbol('(')) => depth += 1,
@@ -125,7 +128,8 @@ impl<'a> Tokens<'a> {
 impl Dialects {
     /// Whether two printed expressions may be the same one. Between dialects, another operator goes unnoticed.
     pub(crate) fn agree(self, one: &str, other: &str) -> bool {
-        let (one, other) = (Tokens::new(one), Tokens::new(other));
+        let one = Tokens::new(one);
+        let other = Tokens::new(other);
         match self {
             Self::Same => one.words() == other.words(),
             Self::Different => one.operands() == other.operands(),

@@ -54,7 +54,8 @@ impl Accounts {
         objects: &Objects,
         terms: Terms<'_>,
     ) -> Result<Self> {
-        let (mut hidden, mut origins) = (Vec::new(), Vec::new());
+        let mut hidden = Vec::new();
+        let mut origins = Vec::new();
         let mut target = migration.connect_target().await?;
         let in_target = read(&mut target, &migration.target, migration.target_side(), &mut hidden).await?;
         for (source, routes) in migration.sources.iter().zip(&objects.routes) {
@@ -156,7 +157,8 @@ impl Accounts {
     }
 
     fn finding(&self, account: String, fault: Fault) -> Finding {
-        let (prepare, adopt) = (self.command.clone(), format!("{} --adopt", self.command));
+        let prepare = self.command.clone();
+        let adopt = format!("{} --adopt", self.command);
         let (severity, problem, command) = match fault {
             Fault::Missing => (Severity::Blocks, AccountProblem::Missing { account }, prepare),
             Fault::Differs(how) => (Severity::Blocks, AccountProblem::Differs { account, how }, prepare),

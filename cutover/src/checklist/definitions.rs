@@ -75,7 +75,8 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     };
     let text = |row: &Row| row.get_opt::<Vec<u8>, _>(text_idx).and_then(std::result::Result::ok).unwrap_or_default();
     let setting = |name: &str| row.get_opt::<String, _>(name)?.ok();
-    let (converted, version) = (String::from_utf8(text(&row)), Some(server.facts().version_in_comments()));
+    let converted = String::from_utf8(text(&row));
+    let version = Some(server.facts().version_in_comments());
     let mut definition = Definition {
         is_inconvertible: converted.is_err(),
         sql: converted.unwrap_or_default(),

@@ -112,7 +112,8 @@ impl Fingerprint {
             if !server.grants().await?.allow(Duty::ListSessions) || !server.query::<u8>(RUNNING_DDL).await?.is_empty() {
                 counters.clear();
             }
-            let (schemas, mut listings) = (schemas(&mut server, source).await?, Vec::new());
+            let schemas = schemas(&mut server, source).await?;
+            let mut listings = Vec::new();
             for listing in &LISTINGS {
                 listings.push(hashes(&mut server, source, &schemas, listing).await?);
             }
@@ -159,7 +160,8 @@ impl Fingerprint {
 
 impl SourcePrint {
     async fn changes(&mut self, source: &Source) -> dm_mysql::Result<BTreeSet<TableName>> {
-        let (counters, schemas) = (counters(&mut self.server).await?, schemas(&mut self.server, source).await?);
+        let counters = counters(&mut self.server).await?;
+        let schemas = schemas(&mut self.server, source).await?;
         let is_same = |name: &&str| self.counters.get(*name).is_some_and(|it| counters.get(*name) == Some(it));
         let mut changed = BTreeSet::new();
         for (listing, old) in LISTINGS.iter().zip(&self.listings) {

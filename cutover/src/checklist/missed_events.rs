@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_run_is_missed_if_it_was_due_in_the_outage_and_did_not_happen() {
-        let (midnight, daily) = (Some("00:00:00".to_owned()), Some(("1", "DAY")));
+        let midnight = Some("00:00:00".to_owned());
+        let daily = Some(("1", "DAY"));
         assert_eq!(missed("2026-01-01 00:00:00", daily, Some("2026-02-28 00:00:00")), midnight);
         assert_eq!(missed("2026-01-01 00:00:00", daily, Some("2026-03-01 00:00:00")), None);
         assert_eq!(missed("2026-01-01 00:00:06", daily, None), None);

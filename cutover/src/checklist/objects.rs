@@ -117,7 +117,8 @@ impl Objects {
         occasion: Occasion,
         adoption: Adoption,
     ) -> Result<Self> {
-        let (mut target, address) = (migration.connect_target().await?, migration.target_address());
+        let mut target = migration.connect_target().await?;
+        let address = migration.target_address();
         let stored = definitions::stored_objects(&mut target).await?;
         let in_target: InTarget = stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it.clone())).collect();
         let runs_events = target.is_on("event_scheduler").await?;
@@ -288,7 +289,8 @@ impl Objects {
         if sources.iter().all(|source| source.creations.is_empty()) {
             return Ok(Lacking::new());
         }
-        let (mut in_target, mut found) = (Catalog::read(target, stored).await?, Dependencies::default());
+        let mut in_target = Catalog::read(target, stored).await?;
+        let mut found = Dependencies::default();
         for creation in sources.iter().flat_map(|source| &source.creations) {
             in_target.add(creation.object.kind, &creation.name);
         }
@@ -314,7 +316,8 @@ impl Objects {
                 failing.insert(creation.title());
             }
         }
-        let (mut uses, mut all) = (Vec::new(), Vec::new());
+        let mut uses = Vec::new();
+        let mut all = Vec::new();
         for (title, names) in lacking.iter().filter(|(title, _)| failing.contains(*title)) {
             uses.push(format!("{}, which {title} uses", short_list(names)));
             all.extend(names.iter().map(|name| format!("{title} {name}")));

@@ -84,7 +84,8 @@ impl Preparation<'_> {
     /// # Errors
     /// A server does not answer.
     pub async fn preview(self) -> Result<Preview> {
-        let (migration, verified) = (self.migration, BTreeSet::new());
+        let migration = self.migration;
+        let verified = BTreeSet::new();
         let inventory = Box::pin(Inventory::read(migration)).await?;
         let accounts = Box::pin(self.accounts(&inventory, &verified)).await?;
         let objects = Box::pin(ObjectPlan::preview(migration, &inventory, self.adoption)).await?;
@@ -92,7 +93,8 @@ impl Preparation<'_> {
         let of_settings =
             Box::pin(settings::review(migration, &inventory, collations, self.is_set_by_sessions)).await?.findings;
         let mut findings = [accounts.obstacles(), objects.findings].concat();
-        let (server, accepted) = (migration.target_address(), &migration.options.accepted);
+        let server = migration.target_address();
+        let accepted = &migration.options.accepted;
         let is_open = |finding: &&Finding| finding.severity >= Severity::Blocks && !finding.is_among(accepted);
         let open = findings.iter().chain(&of_settings).filter(is_open);
         let settings = BTreeSet::from_iter(open.flat_map(|finding| assignments(finding, &server)));
@@ -122,7 +124,8 @@ impl Preparation<'_> {
         if !consent.plan.is_empty() && consent.plan != before.digest() {
             return Err(AccountProblem::PlanChanged.into());
         }
-        let (migration, mut passwords) = (self.migration, BTreeMap::new());
+        let migration = self.migration;
+        let mut passwords = BTreeMap::new();
         for (name, (source_idx, account)) in &before.plan.passwords {
             let given = consent.passwords.get(&plain_name(account)).or(consent.passwords.get(&account.user));
             if let Some((password, source)) = given.zip(migration.sources.get(*source_idx)) {

@@ -51,7 +51,9 @@ pub async fn review_proxies(
     // Only the first few of a finding are named.
     sessions.sort_by_key(|it| Reverse(it.pinned_ms));
     let remainder = Remainder::read(source).await?;
-    let (mut groups, mut n_movable, mut n_untried) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    let mut n_movable = 0;
+    let mut n_untried = 0;
     let mut n_early = 0;
     for session in &sessions {
         let awaits_object = update.created().any(|name| is_refused_for(session, name));

@@ -55,7 +55,9 @@ enum Translation {
 
 pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Result<Schema> {
     let mut comparison = Comparison::new(migration).await?;
-    let (mut repairs, mut others, mut unparsed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut repairs = Vec::new();
+    let mut others = Vec::new();
+    let mut unparsed = Vec::new();
     // The differences without a repair, of which `others` names only the first for each table.
     let mut unabridged = Vec::new();
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
@@ -144,7 +146,8 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
         let source = migration.sources.get(shard.source_idx);
         source.is_some_and(|source| source.config.table_ids.chosen(&shard.name) == Some(IdMode::Cached))
     };
-    let (mut skipping, mut overflowing) = (Vec::new(), Vec::new());
+    let mut skipping = Vec::new();
+    let mut overflowing = Vec::new();
     for table in inventory.tables.values().filter(|table| !migration.skips(&table.name)) {
         match table.create_sql.as_deref().and_then(Cache::of) {
             Some(Cache::Overflows) => overflowing.push(&table.name),

@@ -110,7 +110,8 @@ pub async fn session_differences(
     collations: BTreeSet<(String, String)>,
 ) -> Result<BTreeMap<&'static str, Option<String>>> {
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (own, other) = (read(source, now_seconds).await?, read(target, now_seconds).await?);
+    let own = read(source, now_seconds).await?;
+    let other = read(target, now_seconds).await?;
     let found = own.session_differences(&other, &Usage { collations, ..Usage::default() }).into_iter();
     Ok(found.map(|it| (it.variable, it.assignment.map(|it| set_globally(target.facts(), &it)))).collect())
 }

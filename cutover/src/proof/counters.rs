@@ -47,7 +47,8 @@ impl Counters {
         let mut tables = Vec::new();
         for table in inventory.tables.values() {
             let Some(counter) = table.create_sql.as_deref().and_then(Counter::parse) else { continue };
-            let (mut shards, mut first) = (Vec::new(), 0);
+            let mut shards = Vec::new();
+            let mut first = 0;
             for shard in &table.shards {
                 if let Counter::Increment { column, .. } = &counter
                     && let Some(next) = Counter::parse(&shard.create_sql).and_then(|it| it.next_of(column))

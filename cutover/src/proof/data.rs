@@ -128,7 +128,8 @@ async fn unfinished(
         // The reads that follow fail, too, if a server is the cause.
         Err(failure) => return Ok(failure.0),
     };
-    let (task, has_caught_up) = (cluster.status().await, problems.is_empty());
+    let task = cluster.status().await;
+    let has_caught_up = problems.is_empty();
     for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
         let is_idle = lag::is_idle(source, &task);
         if effort == Effort::Compare && has_caught_up && is_idle && validator.missing_scans(is_idle).is_some() {
@@ -173,7 +174,8 @@ fn age_seconds(time: UnixMillis) -> i64 {
 
 /// The data that only one side has, although the tables count as equal.
 async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
-    let (mut duplicates, mut kept) = (Vec::new(), BTreeMap::new());
+    let mut duplicates = Vec::new();
+    let mut kept = BTreeMap::new();
     // The status names only some tables with duplicates, and none once a finished task has lost its worker.
     for source in &migration.sources {
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;

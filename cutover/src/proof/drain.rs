@@ -47,7 +47,8 @@ impl Drain {
         cluster: &impl TaskStatus,
         target: &mut Inspector,
     ) -> Result<Self> {
-        let (mut proof, task) = (Box::pin(Proof::connect(migration)).await?, cluster.status().await);
+        let mut proof = Box::pin(Proof::connect(migration)).await?;
+        let task = cluster.status().await;
         for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
             if lag::is_idle(source, &task) && !migration.options.recompares {
                 migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
@@ -60,7 +61,8 @@ impl Drain {
         counters.read_sources().await?;
         catch_up(&mut proof, migration, cluster).await?;
         counters.raise_in_advance(migration, target).await?;
-        let (mut shortest, mut n_setbacks) = (Duration::MAX, 0);
+        let mut shortest = Duration::MAX;
+        let mut n_setbacks = 0;
         while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
             let began = Instant::now();
             catch_up(&mut proof, migration, cluster).await?;

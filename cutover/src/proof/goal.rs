@@ -69,7 +69,9 @@ impl Proof {
     ) -> Result<Vec<ProofProblem>> {
         let target_end = if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
         let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
-        let (began, mut advanced_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
+        let began = Instant::now();
+        let mut advanced_at = Instant::now();
+        let mut n_rows = 0;
         let mut undecided: Vec<lag::Undecided> = ends.iter().map(|_| lag::Undecided::default()).collect();
         loop {
             // Under the write block, no prepared XA transaction may remain.
@@ -77,7 +79,8 @@ impl Proof {
                 undecided.fill_with(lag::Undecided::default);
             }
             try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration))).await?;
-            let (task, mut problems) = (cluster.status().await, Vec::new());
+            let task = cluster.status().await;
+            let mut problems = Vec::new();
             let sources = migration.sources.iter().zip(&self.validators).zip(ends);
             for (((source, validator), end), undecided) in sources.zip(&mut undecided) {
                 let unvalidated = || {

@@ -112,7 +112,8 @@ fn distance(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> O
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
     };
     if sync.remaining_seconds > 0 {
-        let (size, time) = (human::bytes(sync.remaining_bytes), human::seconds(sync.remaining_seconds));
+        let size = human::bytes(sync.remaining_bytes);
+        let time = human::seconds(sync.remaining_seconds);
         text.push_str(&format!("; {size} are left, about {time}"));
     }
     Some(text)

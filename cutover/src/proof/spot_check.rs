@@ -45,7 +45,8 @@ pub(crate) async fn one_sided<'a>(
 async fn probe<'a>(proof: &mut Proof, suspects: Vec<Suspect<'a>>) -> Result<Vec<Suspect<'a>>> {
     let mut in_source = vec![false; suspects.len()];
     for (source_idx, server) in proof.sources.iter_mut().enumerate() {
-        let (mut idxs, mut names) = (Vec::new(), Vec::new());
+        let mut idxs = Vec::new();
+        let mut names = Vec::new();
         for (idx, (table, _)) in suspects.iter().enumerate() {
             for shard in table.shards.iter().filter(|shard| shard.source_idx == source_idx) {
                 idxs.push(idx);

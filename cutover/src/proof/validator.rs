@@ -33,7 +33,8 @@ impl Validator {
     pub(crate) async fn connect(source: &Source) -> Result<Self> {
         let mut store = Box::pin(ValidationStore::connect(&source.config)).await?;
         let settings = store.settings().await?;
-        let (min_pass, is_cut_over) = (settings.min_pass, settings.is_cut_over);
+        let min_pass = settings.min_pass;
+        let is_cut_over = settings.is_cut_over;
         Ok(Self { store, status: Status::default(), min_pass, is_cut_over, outdated_scans: BTreeMap::new() })
     }
 
@@ -46,7 +47,9 @@ impl Validator {
             return Ok(());
         }
         // The tables' records are at least as new as the status.
-        let (tables, mut n_pending, mut n_stale) = (self.store.tables().await?, 0, 0);
+        let tables = self.store.tables().await?;
+        let mut n_pending = 0;
+        let mut n_stale = 0;
         for table in tables.iter().filter(|it| it.state == TableState::Pending || it.is_outdated()) {
             match table.state {
                 _ if migration.skips(&table.target) => {}
@@ -80,7 +83,9 @@ impl Validator {
             return Some("the comparison has not begun".to_owned());
         };
         if counts.n_pending > 0 {
-            let (n_tables, n_rows, n_all) = (counts.n_pending, status.n_pass_rows, status.n_estimated_rows);
+            let n_tables = counts.n_pending;
+            let n_rows = status.n_pass_rows;
+            let n_all = status.n_estimated_rows;
             return Some(format!("tables are pending ({n_tables}), {n_rows} of about {n_all} rows are compared"));
         }
         let n_tables = status.n_outdated;

@@ -19,7 +19,9 @@ const MARK: &str = "/* dm:rollback */";
 /// `session` is on the former source, which has the target's rows by now.
 pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session: &mut Inspector) -> Result<()> {
     migration.say("the AUTO_INCREMENT counters of the former source");
-    let (mut counted, mut source_names, mut target_names) = (Vec::new(), Vec::new(), Vec::new());
+    let mut counted = Vec::new();
+    let mut source_names = Vec::new();
+    let mut target_names = Vec::new();
     for table in inventory.tables.values() {
         let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else { continue };
         let in_target = table.create_sql.as_deref().and_then(Counter::parse);

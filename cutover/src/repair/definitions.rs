@@ -75,7 +75,8 @@ impl Definitions {
             dialects: checklist::dialects(&target_facts, &source_facts),
             origins,
         };
-        let (mut tables, mut differences) = (Vec::new(), Box::pin(comparison.created(migration)).await?);
+        let mut tables = Vec::new();
+        let mut differences = Box::pin(comparison.created(migration)).await?;
         for table in inventory.tables.values() {
             let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else { continue };
             let pair = TablePair { source: shard.name.clone(), target: table.name.clone() };
@@ -166,7 +167,8 @@ impl Comparison<'_> {
     async fn created(&self, migration: &Migration) -> Result<Vec<Difference>> {
         let mut databases: Vec<String> = self.source.connect().await?.query("SHOW DATABASES").await?;
         databases.retain(|database| self.source.has_schema(database));
-        let (mut target, mut found) = (migration.connect_target().await?, Vec::new());
+        let mut target = migration.connect_target().await?;
+        let mut found = Vec::new();
         for entry in target.table_names().await? {
             let is_known = self.origins.contains_key(&self.inventory.key(&entry.name));
             if is_known || !entry.is_table() || self.source.kind(&entry.name) != TableKind::Real {
@@ -203,7 +205,8 @@ impl Comparison<'_> {
 
     /// How `shard` differs from the target's table `name`, whose definition is `sql`. `None` if one cannot be parsed.
     fn alterations(&self, shard: &InventoryTable, name: &TableName, sql: &str) -> Option<Vec<Difference>> {
-        let (servers, own_sql) = (&self.translator.servers, &shard.create_sql);
+        let servers = &self.translator.servers;
+        let own_sql = &shard.create_sql;
         let route =
             |parent: TableName| self.origins.get(&self.inventory.key(&parent)).map_or(parent, |it| (*it).clone());
         let migrated = self.source.rules.ignored_columns.create_sql(&shard.name, own_sql).ok()?;
@@ -220,7 +223,8 @@ impl Comparison<'_> {
         }
 
         // The former source would lose the values of a new column, and keep outdated ones of a dropped column.
-        let (in_source, in_target) = (parse(&migrated)?, parse(sql)?);
+        let in_source = parse(&migrated)?;
+        let in_target = parse(sql)?;
         let only_in = |table: &Table, other: &Table| -> Vec<String> {
             let is_missing = |column: &&Column| other.column(&column.name).is_none() && column.generated.is_none();
             table.columns.iter().filter(is_missing).map(|column| quote_identifier(&column.name)).collect()
@@ -233,7 +237,8 @@ impl Comparison<'_> {
             found.push(altered(change, if is_added { Severity::Fatal } else { Severity::Blocks }));
         }
         for column in only_in(&in_source, &in_target) {
-            let (text, repair) = (format!("still has the column {column}"), vec![format!("DROP COLUMN {column}")]);
+            let text = format!("still has the column {column}");
+            let repair = vec![format!("DROP COLUMN {column}")];
             found.push(altered(SchemaDifference { text, repair }, Severity::Blocks));
         }
         Some(found)

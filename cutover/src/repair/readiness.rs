@@ -75,7 +75,8 @@ pub(super) fn of_tables(
 
 /// The findings about the former source. `droppable` are the triggers that the cutover can create again.
 pub(super) async fn of_server(source: &Source, tables: &[TablePair], droppable: &[Program]) -> Result<Vec<Finding>> {
-    let (mut server, mut findings) = (source.connect().await?, Vec::new());
+    let mut server = source.connect().await?;
+    let mut findings = Vec::new();
     let mut databases = Databases::default().with_meta_schema(&source.config.meta_schema);
     databases.names.extend(tables.iter().map(|table| table.source.schema.clone()));
     let mut duties = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];

@@ -41,7 +41,8 @@ pub async fn target_position(target: &mut Inspector) -> Result<(Option<Location>
 pub fn changefeed_advice(migration: &Migration, point: &CommitPoint) -> Option<String> {
     let timestamp = point.target_timestamp?;
     let command = |source: &crate::Source| {
-        let (host, port) = (&source.config.from.host, source.config.from.port);
+        let host = &source.config.from.host;
+        let port = source.config.from.port;
         let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
         format!("`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`")
     };

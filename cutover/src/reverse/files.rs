@@ -26,7 +26,8 @@ pub(crate) fn reverse_task(
 ) -> Result<ReverseTask, String> {
     let source_id = SourceId::parse(reverse_source_id(task.id.task.as_str())).map_err(|error| error.to_string())?;
     // Session variables stay with their server, except for this one, which configures how a task writes.
-    let (mut from, mut to) = (task.target.clone(), task.from.clone());
+    let mut from = task.target.clone();
+    let mut to = task.from.clone();
     to.session.remove("foreign_key_checks");
     to.session.extend(from.session.remove_entry("foreign_key_checks"));
     let source_file = json!({"source-id": source_id.as_str(), "enable-gtid": has_gtid, "from": login(&from, key)});

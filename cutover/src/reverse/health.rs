@@ -24,7 +24,8 @@ pub enum Trouble {
 impl Trouble {
     /// `None`: the task has caught up, is starting, or has not reported to this master.
     pub fn of(status: &pb::SubTaskStatus) -> Option<Self> {
-        let (task, lag_seconds) = (status.name.clone(), status.lag_seconds());
+        let task = status.name.clone();
+        let lag_seconds = status.lag_seconds();
         let is_current = (0..=CAUGHT_UP_SECONDS).contains(&lag_seconds);
         let is_broken = |state: &State| match state {
             State::Error | State::Stopped | State::Paused | State::Differences | State::TableStopped => true,
@@ -95,7 +96,8 @@ mod tests {
             (State::Paused, State::BinlogAtRisk, 0, Some(62613)),
             (State::CatchingUp, State::TableStopped, 0, Some(62613)),
         ] {
-            let (phase, condition) = (phase.as_str().to_owned(), condition.as_str().to_owned());
+            let phase = phase.as_str().to_owned();
+            let condition = condition.as_str().to_owned();
             let state = Some(pb::TaskState { phase, condition, lag_seconds, ..Default::default() });
             let status = pb::SubTaskStatus { state, ..Default::default() };
             assert_eq!(Trouble::of(&status).map(|trouble| trouble.code().number), expected, "{:?}", status.state);

@@ -176,7 +176,8 @@ pub async fn check_late_start(
     let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
-    let (inventory, do_dbs) = (Box::pin(Inventory::read(migration)).await?, &candidate.subtask.block_allow_list.do_dbs);
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let do_dbs = &candidate.subtask.block_allow_list.do_dbs;
     let privileges = Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
     obstacles.extend(privileges.for_task);
     obstacles.extend(readiness::of_engines(source, &inventory));
@@ -262,7 +263,8 @@ async fn inverse_of(
     target: &mut Inspector,
 ) -> Result<std::result::Result<Inverse, ReverseProblem>> {
     // The target first: a table that is created meanwhile must not look foreign.
-    let (in_target, config) = (catalog(target, source).await?, &source.config);
+    let in_target = catalog(target, source).await?;
+    let config = &source.config;
     let task = Coverage { list: config.block_allow_list.clone(), routes: config.routes.clone(), case: config.case };
     Ok(invert(&task, &catalog(server, source).await?, &in_target).map_err(ReverseProblem::from))
 }

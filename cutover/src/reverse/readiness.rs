@@ -53,9 +53,10 @@ pub(crate) async fn of_comparison(
     inventory: &Inventory,
 ) -> Result<Vec<Obstacle>> {
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
-    let (writer, blocker) = (server.grants().await?, target.grants().await?);
-    let (mut in_source, mut in_target) =
-        (Databases::default().with_meta_schema(&source.config.meta_schema), Databases::default());
+    let writer = server.grants().await?;
+    let blocker = target.grants().await?;
+    let mut in_source = Databases::default().with_meta_schema(&source.config.meta_schema);
+    let mut in_target = Databases::default();
     for table in inventory.tables.values() {
         in_target.names.insert(table.name.schema.clone());
         in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
@@ -78,7 +79,8 @@ pub(crate) async fn of_comparison(
 
 /// Whether the file of `start` has not been purged.
 pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Result<bool> {
-    let (name, mut is_listed) = (Some(start.position.file.as_bytes()), false);
+    let name = Some(start.position.file.as_bytes());
+    let mut is_listed = false;
     target.read_rows("SHOW BINARY LOGS", |row| is_listed |= row.first() == Some(&name)).await?;
     Ok(is_listed)
 }
@@ -108,7 +110,8 @@ impl Privileges {
         source: &mut Inspector,
         target: &mut Inspector,
     ) -> Result<Self> {
-        let (config, target_address) = (&subtask.config, migration.target_address());
+        let config = &subtask.config;
+        let target_address = migration.target_address();
         let mut in_source = Databases::default().with_meta_schema(&config.meta_schema);
         let mut in_target = in_source.clone();
         in_source.patterns.extend(config.block_allow_list.do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
@@ -122,7 +125,8 @@ impl Privileges {
         let is_read_only = source.facts().read_only || migration.options.block == Some(BlockKind::Server);
         let mut duties = Duty::APPLY.to_vec();
         duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
-        let (writer, reader) = (source.grants().await?, target.grants().await?);
+        let writer = source.grants().await?;
+        let reader = target.grants().await?;
         let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
             obstacle(
                 ReverseProblem::Unprivileged { server: server.to_owned(), provider: facts.provider },
@@ -193,7 +197,8 @@ impl Candidate {
     }
 
     async fn findings(&self, task: &TaskConfig) -> Result<Vec<Finding>> {
-        let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
+        let limits = FindingLimits::default();
+        let prechecks = Prechecks::default();
         let subtasks = std::slice::from_ref(&self.subtask);
         let checked = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump);
         let result = Box::pin(checked).await.map_err(|unreachable| unreachable.error)?;

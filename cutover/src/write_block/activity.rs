@@ -124,7 +124,8 @@ pub(crate) async fn await_end(
     server: &mut Inspector,
     mut open: Vec<Transaction>,
 ) -> Result<Option<BlockProblem>> {
-    let (start, side) = (Instant::now(), source.side());
+    let start = Instant::now();
+    let side = source.side();
     while let Some(first) = open.first() {
         let (what, problem) = match first.session {
             Some(connection) => (

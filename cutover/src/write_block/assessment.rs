@@ -78,16 +78,21 @@ pub async fn assess(migration: &Migration, inventory: &Inventory, starts_reverse
     let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
     let mut servers = connect_all(migration).await?;
     let censuses = Census::take(migration, &mut servers, &tables).await?;
-    let (mut blocks, mut summaries, mut findings) = (Vec::<WriteBlock>::new(), Vec::new(), Vec::new());
-    let (mut suspects, mut doomed) = (Vec::new(), BTreeSet::new());
+    let mut blocks = Vec::<WriteBlock>::new();
+    let mut summaries = Vec::new();
+    let mut findings = Vec::new();
+    let mut suspects = Vec::new();
+    let mut doomed = BTreeSet::new();
     for ((source, server), census) in migration.sources.iter().zip(&mut servers).zip(&censuses) {
         // The first source on a server carries the block of all.
         if let Some(first) = census.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
-            let (source, kind) = (source.id().clone(), first.kind);
+            let source = source.id().clone();
+            let kind = first.kind;
             blocks.push(WriteBlock { source, kind, restrictions: Vec::new(), writers: Vec::new() });
             continue;
         }
-        let (sessions, state) = (sessions(server, census).await?, State::read(server, &[], &[]).await?);
+        let sessions = sessions(server, census).await?;
+        let state = State::read(server, &[], &[]).await?;
         let user = User::read(server, source.address(), census.grants.clone()).await?;
         let situation = Situation {
             footprint: &census.footprint,

@@ -53,7 +53,8 @@ impl Cursor {
         source: &Source,
         server: &mut Inspector,
     ) -> dm_mysql::Result<std::result::Result<Option<Write>, BlockProblem>> {
-        let (from, end) = (self.location.position.clone(), server.binlog_end().await?.unwrap_or_default());
+        let from = self.location.position.clone();
+        let end = server.binlog_end().await?.unwrap_or_default();
         let mut files = vec![from.file.clone()];
         if from.file != end.position.file && !end.is_empty() {
             files = rows::<1>(server, "SHOW BINARY LOGS").await?.concat();
@@ -81,7 +82,9 @@ impl Cursor {
         mut at: BinlogPosition,
         end: &BinlogPosition,
     ) -> dm_mysql::Result<Option<Write>> {
-        let (flavor, mut start, mut n_events) = (server.facts().flavor, at.offset, PAGE_EVENTS);
+        let flavor = server.facts().flavor;
+        let mut start = at.offset;
+        let mut n_events = PAGE_EVENTS;
         let mut write = None;
         while at.is_before(end) {
             let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}", literal(&at.file), at.offset);

@@ -67,7 +67,8 @@ impl Census {
             let is_target = *identity == target;
             let code = code(server).await?;
             let tables = tables.iter().filter(|(idx, _)| source_idxs.contains(idx)).map(|(_, name)| *name);
-            let (footprint, grants) = (Footprint::new(tables, &code), server.grants().await?);
+            let footprint = Footprint::new(tables, &code);
+            let grants = server.grants().await?;
             let mut others = databases(server, &grants).await?;
             others.retain(|name| {
                 let is_meta = sources.iter().any(|it| is_meta_schema(name, &it.config.meta_schema));

@@ -48,8 +48,8 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
     for sql in LEVELS.into_iter().filter(|sql| !(is_tidb && sql.ends_with("procs_priv"))) {
         let Some(found) = rows_if_allowed(server, sql).await? else { return Ok(None) };
         for [user, host, schema, object, flags @ ..] in found.into_iter().map(|row: [String; 7]| row) {
-            let (account, level) =
-                (Account { user, host }, Level { schema, object: Some(object).filter(|it| !it.is_empty()) });
+            let account = Account { user, host };
+            let level = Level { schema, object: Some(object).filter(|it| !it.is_empty()) };
             let held = [Privilege::Write, Privilege::Execute, Privilege::Read].into_iter().zip(flags);
             let held = held.filter(|(_, flag)| flag == "1").map(|(privilege, _)| privilege(level.clone()));
             tables.privileges.extend(held.map(|privilege| (account.clone(), privilege)));

@@ -67,7 +67,8 @@ pub async fn impose(
     this.stop_events(session).await?;
     migration.say(format!("the account locks in {}", source.side()));
     this.state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
-    let (grace_end, mut killed) = (Instant::now() + GRACE, Killed::new());
+    let grace_end = Instant::now() + GRACE;
+    let mut killed = Killed::new();
     if block.kind == BlockKind::Server {
         let wait = format!("`read_only` in {}, which running statements hold up", source.side());
         migration.say_held_up(wait, Blockers::Sources);
@@ -92,7 +93,8 @@ pub async fn impose(
 impl Imposition<'_> {
     /// A running event is not killed, because nothing would repeat its work. The application still writes meanwhile.
     async fn stop_events(&self, session: &mut Inspector) -> Result<()> {
-        let (side, restrictions) = (self.source.side(), &self.block.restrictions);
+        let side = self.source.side();
+        let restrictions = &self.block.restrictions;
         let definers = restrictions.iter().filter_map(|it| match it {
             Restriction::DisabledEvent { definer, .. } => Some(definer),
             Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => None,
@@ -138,11 +140,14 @@ impl Imposition<'_> {
         if self.block.writers.is_empty() {
             return Ok(Killed::new());
         }
-        let (start, mut killed) = (Instant::now(), Killed::new());
-        let (mut sessions, mut is_first_look) = (activity::sessions(server).await?, true);
+        let start = Instant::now();
+        let mut killed = Killed::new();
+        let mut sessions = activity::sessions(server).await?;
+        let mut is_first_look = true;
         loop {
             let transactions = activity::transactions(server).await?;
-            let (mut doomed, mut remaining) = (Vec::new(), Vec::new());
+            let mut doomed = Vec::new();
+            let mut remaining = Vec::new();
             for session in &sessions {
                 let transaction = transaction_of(session, &transactions);
                 if killed.contains_key(&session.id) {
@@ -187,14 +192,17 @@ impl Imposition<'_> {
 
     /// Writes that trail a pause command restart the quiet time. One that comes a whole quiet time late is a failure.
     async fn await_quiet(&self, server: &mut Inspector) -> Result<()> {
-        let (side, quiet_ms) = (self.source.side(), self.migration.options.quiet_ms);
-        let (quiet, start) = (Duration::from_millis(quiet_ms), Instant::now());
+        let side = self.source.side();
+        let quiet_ms = self.migration.options.quiet_ms;
+        let quiet = Duration::from_millis(quiet_ms);
+        let start = Instant::now();
         // TiDB has no binlog in which DM could see a write.
         if server.facts().is_tidb {
             sleep(quiet).await;
             return Ok(());
         }
-        let (mut cursor, mut since) = (Cursor::at_end(self.source, server).await?, start);
+        let mut cursor = Cursor::at_end(self.source, server).await?;
+        let mut since = start;
         self.migration.say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
         loop {
             sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;

@@ -35,7 +35,8 @@ pub async fn readers(
     other_tasks: &[SubtaskConfig],
     starts_reverse: bool,
 ) -> Result<Item> {
-    let (mut all, mut findings) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut findings = Vec::new();
     for (source_idx, source) in migration.sources.iter().enumerate() {
         let mut server = source.connect().await?;
         if server.facts().is_tidb {

@@ -36,7 +36,8 @@ pub async fn shared_locks(
             let Some(mut server) = connect_if_same(source, other_source).await? else { continue };
             let accounts = short_list(locked_writers(other_source, &mut server, shared).await?);
             if !accounts.is_empty() {
-                let (side, task) = (source.side(), other.0.task.clone());
+                let side = source.side();
+                let task = other.0.task.clone();
                 findings.push(BlockProblem::SharedLock { side, accounts, task }.to_finding(Severity::Fatal));
             }
         }
@@ -69,7 +70,8 @@ async fn locked_writers<'a>(
     mut accounts: Vec<&'a Account>,
 ) -> Result<Vec<&'a Account>> {
     let Some(grants) = grant_tables::read(server).await? else { return Ok(accounts) };
-    let (tables, code) = (server.table_names().await?, census::code(server).await?);
+    let tables = server.table_names().await?;
+    let code = census::code(server).await?;
     let migrated = tables.iter().filter(|table| table.is_table() && source.rules.block_allow.allows_table(&table.name));
     let logins = grants.logins(&Footprint::new(migrated.map(|table| &table.name), &code), &[], &[]);
     accounts.retain(|account| logins.iter().any(|login| login.account == **account && login.is_locked && login.writes));

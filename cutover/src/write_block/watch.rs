@@ -55,7 +55,8 @@ impl Watch {
     /// # Errors
     /// A server does not answer.
     pub async fn connect(migration: &Migration) -> Result<Self> {
-        let (mut servers, mut tables) = (connect_all(migration).await?, Vec::new());
+        let mut servers = connect_all(migration).await?;
+        let mut tables = Vec::new();
         for (idx, (source, server)) in migration.sources.iter().zip(&mut servers).enumerate() {
             let migrated = server.tables().await?.into_iter().filter(|it| it.is_table() && source.has_table(&it.name));
             tables.extend(migrated.map(|it| (idx, it.name)));
@@ -122,7 +123,9 @@ impl Watch {
     /// A source does not answer, and the others have nothing to report. The next call continues where this one began.
     pub async fn late_writes(&mut self, migration: &Migration) -> Result<Vec<Finding>> {
         let looks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.late_write(source));
-        let (looks, mut findings, mut failure) = (join_all(looks).await, Vec::new(), None);
+        let looks = join_all(looks).await;
+        let mut findings = Vec::new();
+        let mut failure = None;
         for (post, look) in self.0.iter_mut().zip(looks) {
             match look {
                 Ok(None) => {}
@@ -148,7 +151,8 @@ impl Post {
     }
 
     async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
-        let (side, mut server) = (source.side(), self.take_connection(source).await?);
+        let side = source.side();
+        let mut server = self.take_connection(source).await?;
         let is_marked = self.cursor.is_some() || server.facts().is_tidb;
         let (true, Some(census), Some(block)) = (is_marked, &self.census, block) else {
             return Err(BlockProblem::Lifted { side, restriction: "it was never imposed".to_owned() }.into());

@@ -126,7 +126,8 @@ impl Endpoints {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
             (host.trim_matches(['[', ']']), port)
         }
-        let (source, target) = (split(&self.source), split(&self.target));
+        let source = split(&self.source);
+        let target = split(&self.target);
         [
             ("DM_TASK", &self.task),
             ("DM_SOURCE_HOST", source.0),

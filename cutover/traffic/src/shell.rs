@@ -40,7 +40,8 @@ impl Shell {
 
     /// Waits for the shell, and not for the end of its output, which a background process may keep open. Cancel-safe.
     pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        let (mut buffer, mut is_open) = (vec![0; PIPE_BYTES], true);
+        let mut buffer = vec![0; PIPE_BYTES];
+        let mut is_open = true;
         loop {
             tokio::select! {
                 biased;

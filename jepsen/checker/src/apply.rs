@@ -73,7 +73,8 @@ pub(crate) fn apply(
     }
     let mut wanted: BTreeMap<(TableId, Key), Vec<ExpectedChange>> = BTreeMap::new();
     for mut change in due {
-        let (table, key) = (change.step.table, change.step.key);
+        let table = change.step.table;
+        let key = change.step.key;
         let net = key.and_then(|key| found.get(&(table, key)));
         if !is_covered(subtask, &change, net, ground) {
             ground.verdict.n_skipped_changes += 1;
@@ -94,7 +95,8 @@ pub(crate) fn apply(
     }
     for ((table, _), net) in found.iter().filter(|(_, net)| net.before != net.after) {
         let image = net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
-        let (what, at) = (ground.tables.describe(*table, image), ground.at);
+        let what = ground.tables.describe(*table, image);
+        let at = ground.at;
         ground.verdict.violation(|| {
             format!(
                 "{at}: {}: {what} changes under transactions {} that do not change it in a covered range",
@@ -106,7 +108,8 @@ pub(crate) fn apply(
     for ((table, _), (source, target, image)) in
         keyless.count().iter().filter(|(_, (source, target, _))| source != target)
     {
-        let (what, at) = (ground.tables.describe(*table, image), ground.at);
+        let what = ground.tables.describe(*table, image);
+        let at = ground.at;
         ground.verdict.violation(|| {
             format!(
                 "{at}: {}: {what} comes {source:+} times by transactions {} and {target:+} times in the target",
@@ -119,10 +122,13 @@ pub(crate) fn apply(
 
 /// `None` if the change is compared by position.
 fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) -> Option<Mapping> {
-    let (shard, table) = (change.columns.as_deref()?, ground.tables.name(change.step.table));
+    let shard = change.columns.as_deref()?;
+    let table = ground.tables.name(change.step.table);
     let target = ground.tables.columns.of(table).filter(|target| target != shard)?;
     ground.verdict.n_other_columns += 1;
-    let (at, name, number) = (ground.at, &subtask.name, change.transaction);
+    let at = ground.at;
+    let name = &subtask.name;
+    let number = change.transaction;
     let lacks = |column: &&str| {
         ground.verdict.violation(|| format!("{at}: {name}: {table} lacks the column {column} of transaction {number}"));
     };
@@ -166,7 +172,8 @@ pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
     };
     if !is_so {
         let image = step.before.as_ref().or(step.after.as_ref()).map(Vec::as_slice).unwrap_or_default();
-        let (what, at) = (ground.tables.describe(step.table, image), ground.at);
+        let what = ground.tables.describe(step.table, image);
+        let at = ground.at;
         ground.verdict.violation(|| format!("{at}: {what} was changed by nothing that is in the target's log"));
     }
 }
@@ -203,7 +210,8 @@ fn compare(
         });
     }
     if !fits {
-        let (before, after) = (net.and_then(|net| net.before.as_ref()), net.and_then(|net| net.after.as_ref()));
+        let before = net.and_then(|net| net.before.as_ref());
+        let after = net.and_then(|net| net.after.as_ref());
         let what = ground.tables.describe(key.0, image_of(&last.step));
         let why = match net {
             None => "the target does not change it".to_owned(),
@@ -214,7 +222,8 @@ fn compare(
         };
         let transactions: Vec<u64> =
             wanted.iter().map(|wanted| wanted.transaction).collect::<BTreeSet<u64>>().into_iter().collect();
-        let (name, end) = (&subtask.name, &last.end);
+        let name = &subtask.name;
+        let end = &last.end;
         ground.verdict.violation(|| {
             format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", short_list(&transactions))
         });
@@ -229,7 +238,8 @@ pub(crate) fn image_of(step: &Step) -> &[u8] {
 
 /// Whether the change must be applied. If the ranges cannot decide that, the target does: by having or writing the row.
 pub(crate) fn is_covered(subtask: &Subtask, change: &ExpectedChange, net: Option<&Net>, ground: &Ground<'_>) -> bool {
-    let (table, step) = (subtask.source.table(change.source_table), &change.step);
+    let table = subtask.source.table(change.source_table);
+    let step = &change.step;
     subtask.ranges.covers(table, &ground.tables.facts(step.table).key, image_of(step)).unwrap_or_else(|| {
         net.is_some()
             || step.key.and_then(|key| ground.rows.get(step.table, key)).is_some_and(|it| it.row != KnownRow::Absent)

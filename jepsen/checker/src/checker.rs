@@ -305,7 +305,8 @@ impl Checker {
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
             return self.unreadable(at, "a progress row");
         }
-        let (before, after) = (before.flatten(), after.flatten());
+        let before = before.flatten();
+        let after = after.flatten();
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
         let key = (any.task.clone(), any.source.clone());
         let Some(subtask) = self.subtasks.get_mut(&key) else {
@@ -340,7 +341,8 @@ impl Checker {
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
             return self.unreadable(at, "a chunk's checkpoint");
         }
-        let (before, after) = (before.flatten(), after.flatten());
+        let before = before.flatten();
+        let after = after.flatten();
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
         let key = (any.task.clone(), any.source.clone());
         let Some(subtask) = self.subtasks.get_mut(&key) else { return };
@@ -400,7 +402,8 @@ fn locate(
         return Ok(());
     }
     if subtask.source.is_end_of(low_watermark, position, ground.tables)? == Some(false) {
-        let (at, name) = (ground.at, &subtask.name);
+        let at = ground.at;
+        let name = &subtask.name;
         ground.verdict.violation(|| {
             format!(
                 "{at}: {name}: low_watermark {low_watermark} is said to end at {position}; by the source's binlog it does not"
@@ -433,7 +436,8 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
         }
     }
     for (table, n) in differing {
-        let (at, name) = (ground.at, ground.tables.name(table).clone());
+        let at = ground.at;
+        let name = ground.tables.name(table).clone();
         ground.verdict.violation(|| {
             format!("{at}: {}: at the end {n} rows of {name} are not what the source's binlog made them", subtask.name)
         });

@@ -57,7 +57,8 @@ impl Mapping {
     /// Brings a row of the shard into the target's columns. Those that the shard lacks get the values of `there`.
     pub(crate) fn convert(&self, image: &mut Option<Image>, there: Option<&Image>) {
         let Some(image) = image else { return };
-        let (own, there) = (values(image), there.map(|it| values(it)).unwrap_or_default());
+        let own = values(image);
+        let there = there.map(|it| values(it)).unwrap_or_default();
         if own.len() == self.0.iter().flatten().count() {
             let value = |(at, from): (usize, &Option<usize>)| {
                 from.map_or(there.get(at), |from| own.get(from)).copied().unwrap_or_default()

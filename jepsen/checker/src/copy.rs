@@ -59,7 +59,8 @@ pub(crate) fn copy(
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
     let who = format!("{}: {}", ground.at, subtask.name);
-    let (mut n_counted, mut by_target) = (0, BTreeMap::<_, Vec<&ChunkImage>>::new());
+    let mut n_counted = 0;
+    let mut by_target = BTreeMap::<_, Vec<&ChunkImage>>::new();
     subtask.is_copied = true;
     for (chunk, before) in checkpoints.advanced() {
         if before.is_some_and(|before| before.state == ChunkState::Done) {
@@ -93,7 +94,8 @@ pub(crate) fn copy(
 
 /// Rule 11: the stored progress of the table's stream is exactly the position of the view.
 fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>) -> Result<(), text::Error> {
-    let (view, table) = (chunk.position.clone().unwrap_or_default(), &chunk.table);
+    let view = chunk.position.clone().unwrap_or_default();
+    let table = &chunk.table;
     if !subtask.source.is_numbered() {
         return subtask.source.follow_to(&view, ground.tables);
     }
@@ -102,7 +104,8 @@ fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>
         None => false,
     };
     if !is_at_view {
-        let (at, name) = (ground.at, &subtask.name);
+        let at = ground.at;
+        let name = &subtask.name;
         ground.verdict.violation(|| {
             format!("{at}: {name}: {table} is copied at {view}, which is not the stored progress of its stream")
         });
@@ -115,7 +118,8 @@ fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>
 pub(crate) fn check_start(subtask: &Subtask, start: &LogPosition, ground: &mut Ground<'_>) {
     let mut views = subtask.ranges.all().filter_map(|chunk| chunk.copied_end().and(chunk.position.as_ref()));
     if let Some(view) = views.find(|view| *view != start) {
-        let (at, name) = (ground.at, &subtask.name);
+        let at = ground.at;
+        let name = &subtask.name;
         ground
             .verdict
             .violation(|| format!("{at}: {name}: replication starts at {start}, but rows are copied at {view}"));
@@ -163,7 +167,9 @@ pub(crate) fn empty(subtask: &Subtask, stream: Option<StreamId>, steps: &[Step],
             .chain(subtask.streams.suspended().filter(|_| stream == Some(StreamId::TABLE_COPY)))
             .any(|table| subtask.source.target_of(table, ground.tables) == Some(target));
         if !is_emptied || steps.iter().any(|step| step.table == target && step.after.is_some()) {
-            let (at, name, what) = (ground.at, &subtask.name, ground.tables.name(target));
+            let at = ground.at;
+            let name = &subtask.name;
+            let what = ground.tables.name(target);
             ground
                 .verdict
                 .violation(|| format!("{at}: {name}: {what} is written under a fence that commits no transaction"));

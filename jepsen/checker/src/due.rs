@@ -91,7 +91,8 @@ pub(crate) fn cover(
     low_watermark: u64,
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
-    let (at, before) = (ground.at, subtask.streams.low_watermark(stream));
+    let at = ground.at;
+    let before = subtask.streams.low_watermark(stream);
     if !subtask.source.reach(low_watermark, ground.tables)? {
         ground.verdict.violation(|| {
             format!("{at}: {}: low_watermark is {low_watermark}, the source's binlog ends before", subtask.name)
@@ -118,7 +119,9 @@ pub(crate) fn missing(subtask: &Subtask, changes: Vec<ExpectedChange>, why: &str
         }
     }
     for (number, ExpectedChange { step, end, .. }) in lost {
-        let (at, name, what) = (ground.at, &subtask.name, ground.tables.describe(step.table, image_of(&step)));
+        let at = ground.at;
+        let name = &subtask.name;
+        let what = ground.tables.describe(step.table, image_of(&step));
         ground.verdict.violation(|| {
             format!("{at}: {name}: transaction {number} (source {end}) with a change of {what} was never committed, but {why}")
         });

@@ -73,7 +73,8 @@ fn is_above(key: &[&[u8]], bound: &Bound) -> Option<bool> {
     let integer = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<i128>().ok();
     let key: Vec<i128> = key.iter().map(|value| integer(value)).collect::<Option<_>>()?;
     // Each literal follows its length, which has four bytes.
-    let (mut values, mut rest) = (Vec::new(), bound.as_slice());
+    let mut values = Vec::new();
+    let mut rest = bound.as_slice();
     while let Some((length, after)) = rest.split_first_chunk() {
         let (literal, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         values.push(integer(literal)?);

@@ -175,7 +175,8 @@ impl Source {
         numbers: RangeInclusive<u64>,
         is_due: impl Fn(u64, &TableName) -> bool,
     ) -> Vec<ExpectedChange> {
-        let (mut due, mut emptied) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
+        let mut emptied = Vec::new();
         for (number, Transaction { steps, end, .. }) in self.pending.range_mut(numbers) {
             let taken = steps.extract_if(.., |it| is_due(*number, self.reader.table(it.source_table)));
             for Change { source_table, columns, step } in taken {

@@ -78,7 +78,8 @@ impl Subtask {
             }
             return None;
         };
-        let (stream, epoch) = (after.stream, after.epoch);
+        let stream = after.stream;
+        let epoch = after.epoch;
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
         let reached = after.position.clone().map(|position| (after.low_watermark, position));
         let may_reset = match first {

@@ -146,8 +146,8 @@ pub(crate) fn difference(source: Option<&Image>, target: Option<&Image>) -> Stri
         let say = |image: Option<&Image>| if image.is_some() { "a row" } else { "no row" };
         return format!("{} at the source, {} in the target", say(source), say(target));
     };
-    let (a, b): (Vec<&[u8]>, Vec<&[u8]>) =
-        (source.split(|byte| *byte == b'\n').collect(), target.split(|byte| *byte == b'\n').collect());
+    let a: Vec<&[u8]> = source.split(|byte| *byte == b'\n').collect();
+    let b: Vec<&[u8]> = target.split(|byte| *byte == b'\n').collect();
     if a.len() != b.len() {
         return format!("{} columns at the source, {} in the target", a.len(), b.len());
     }

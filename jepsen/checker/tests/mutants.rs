@@ -165,7 +165,8 @@ fn a_transaction_again_by_another_applier_state() {
 #[test]
 fn two_transactions_in_the_wrong_order() {
     notices("was changed by nothing that is in the target's log", |blocks| {
-        let (a, b) = (find(blocks, &["@2='eins'"]), find(blocks, &["@2='zwei'"]));
+        let a = find(blocks, &["@2='eins'"]);
+        let b = find(blocks, &["@2='zwei'"]);
         blocks.swap(a, b);
     });
 }

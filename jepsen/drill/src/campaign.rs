@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_run_that_breaks_off_ends_nothing_but_three_in_a_row_do() {
-        let (off, passed) = (End::BrokeOff, End::Passed);
+        let off = End::BrokeOff;
+        let passed = End::Passed;
         assert!(!is_hopeless(&[]));
         assert!(!is_hopeless(&[off, off]));
         assert!(!is_hopeless(&[off, off, passed, off, off]));

@@ -93,7 +93,8 @@ pub fn statements(k: u64) -> Vec<String> {
         statements.push(format!("CREATE TABLE {mode}_{k}.totals (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"));
         statements.push(format!("INSERT INTO {mode}_{k}.totals VALUES ({k}, 0)"));
         for shard in Shard::all(mode).iter().filter(|shard| shard.k == k) {
-            let (name, id) = (shard.name(), shard.first_id);
+            let name = shard.name();
+            let id = shard.first_id;
             statements.push(format!("CREATE TABLE {name} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, a INT, b INT)"));
             statements.push(format!("INSERT INTO {name} VALUES ({id}, 0, 1, 2)"));
         }

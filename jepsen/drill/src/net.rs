@@ -137,7 +137,8 @@ impl Network {
         let n = self.nodes.len() + 1;
         let address = self.host(u8::try_from(n).context("count nodes")?);
         if self.ground == Ground::Namespaces {
-            let (node, hub) = (self.namespace(name), self.namespace("hub"));
+            let node = self.namespace(name);
+            let hub = self.namespace("hub");
             sh(&format!(
                 "ip netns add {node}
                  ip -n {node} link set lo up

@@ -164,7 +164,8 @@ impl Nodes {
             format!("--status-addr={address}:{WORKER_PORT}"),
             format!("--master-addr={}", self.api_addrs().join(",")),
         ];
-        let (wrapper, env) = (self.network.wrapper(name), self.env(name)?);
+        let wrapper = self.network.wrapper(name);
+        let env = self.env(name)?;
         let process = Process::start_under(&self.folder, name, &wrapper, "dm-proxy", &args, &env)?;
         self.proxies.insert(name.to_owned(), process);
         Ok(())

@@ -136,7 +136,8 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
     });
 
     let history = writing.operations();
-    let (seen, end_ms) = (samples.with(|seen| seen.clone()), env.now_ms());
+    let seen = samples.with(|seen| seen.clone());
+    let end_ms = env.now_ms();
     if played.is_ok() {
         findings.push(merged::check(env).await);
     }
@@ -287,7 +288,8 @@ async fn compare(env: &Environment) -> Result<Differences> {
         found.add(read::keyed(&shards, &target(mode, "items"), "id").await?);
     }
     for k in 1..=N_SOURCES {
-        let (opts, schema) = (env.source_opts(k)?, format!("bank_{k}"));
+        let opts = env.source_opts(k)?;
+        let schema = format!("bank_{k}");
         let source = |table: &str| TableAt::new(opts.clone(), schema.as_str(), table);
         accounts.push(source("accounts"));
         for table in ["tokens", "ticks"] {

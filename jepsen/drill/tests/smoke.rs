@@ -46,7 +46,8 @@ fn the_smoke_profile_passes() {
     }
     drop(lines);
     let mut deadline = begun + LIMIT;
-    let (mut is_late, mut failures) = (false, Vec::new());
+    let mut is_late = false;
+    let mut failures = Vec::new();
     loop {
         match said.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(line) => {

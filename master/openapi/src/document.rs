@@ -14,7 +14,8 @@ use crate::{
 };
 
 pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
-    let (mut paths, mut schemas) = (json!({}), SCHEMAS.clone());
+    let mut paths = json!({});
+    let mut schemas = SCHEMAS.clone();
     for operation in OPERATIONS {
         paths[operation.path][operation.method.to_lowercase()] = of_operation(operation);
     }

@@ -112,7 +112,8 @@ fn keep_dm_member_fields(value: &mut Value) {
 }
 
 fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Result<DynamicMessage, String> {
-    let (input, query) = (route.rpc.input(), request.query_pairs());
+    let input = route.rpc.input();
+    let query = request.query_pairs();
     let mut fields = json!({});
     if route.has_body() {
         if route.unknown_fields == UnknownFields::Refuse && !query.is_empty() {

@@ -88,7 +88,8 @@ fn unmask_external(login: &mut Value, stored: &Value) {
 }
 
 fn is_same_login(given: &Value, stored: &Value) -> bool {
-    let (tls, stored_tls) = (&given["security"], &stored["security"]);
+    let tls = &given["security"];
+    let stored_tls = &stored["security"];
     ["host", "port", "user"].iter().all(|key| given[key] == stored[key])
         && ["ssl_ca_content", "ssl_cert_content"]
             .iter()

@@ -20,7 +20,8 @@ code { font: .9rem ui-monospace, monospace }
 </style>"#;
 
 pub(crate) fn render(document: &Value) -> String {
-    let (mut links, mut sections) = (String::new(), String::new());
+    let mut links = String::new();
+    let mut sections = String::new();
     for tag in items(&document["tags"]) {
         let name = text(&tag["name"]);
         links += &format!("<a href=\"#{name}\">{name}</a> ");

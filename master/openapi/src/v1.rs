@@ -46,7 +46,8 @@ fn parse<'a>(master: &'a dyn Master, request: Request<'_>) -> Result<(&'static O
     let pairs = request.query_pairs();
     for name in operation.query {
         let given: Vec<&str> = pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect();
-        let (Some(first), schema) = (given.first(), query_schema(name)) else { continue };
+        let Some(first) = given.first() else { continue };
+        let schema = query_schema(name);
         let value = match schema["type"].as_str() {
             Some("array") => json!(given),
             Some("boolean") => json!(dm_proto::json::parse_bool(first)),

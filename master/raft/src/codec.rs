@@ -59,7 +59,8 @@ pub fn decode_command(bytes: &Bytes) -> Result<Entry, Corrupt> {
     let mut rest = &bytes[..];
     let label: Label<'_> = read("label of a command", &mut rest)?;
     if label.since > COMMAND_VERSION || !Command::KINDS.contains(&&*label.name) {
-        let (name, since) = (label.name.into_owned(), label.since);
+        let name = label.name.into_owned();
+        let since = label.since;
         return Err(Corrupt::UnknownCommand { name, since, known: COMMAND_VERSION });
     }
     if !rest.starts_with(&ZSTD_MAGIC) {

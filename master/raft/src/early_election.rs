@@ -107,7 +107,8 @@ where
     async fn last_contact(&self) -> Result<Option<Contact<InstantOf<C>>>, Fatal<C>> {
         let me = self.me;
         let contact = self.raft.with_raft_state(move |state| {
-            let (vote, membership) = (state.vote_ref(), state.membership_state.effective());
+            let vote = state.vote_ref();
+            let membership = state.membership_state.effective();
             let leader = vote.committed.then_some(vote.leader_id.node_id)?;
             let followers: Vec<u64> = membership.voter_ids().filter(|id| *id != leader).collect();
             // The highest id goes first: within a term, openraft lets it override lower ones.

@@ -122,7 +122,8 @@ impl AppliedState {
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
-        let (mut copy, mut applied) = (None, None);
+        let mut copy = None;
+        let mut applied = None;
         if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
             // Entries and snapshots come one after the other, so the state does not change meanwhile.
             applied = Some(dm_state::apply(copy.insert(self.state()), slow.metadata(revision), slow.command));

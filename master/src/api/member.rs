@@ -156,7 +156,8 @@ pub(crate) async fn offline(
     leading: &Arc<LeaderState>,
     request: pb::OfflineMemberRequest,
 ) -> Result<(), ApiError> {
-    let (state, client) = (leading.read().await?, client_seq(&request.request_id));
+    let state = leading.read().await?;
+    let client = client_seq(&request.request_id);
     if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
         return Ok(());
     }

@@ -22,7 +22,8 @@ pub(super) async fn check_target(context: &Context, leading: &LeaderState, task:
     if task.instances.iter().any(|it| credentials::are_encrypted(&it.load.dir)) {
         check_workers(leading, "dir")?;
     }
-    let (written, used) = (task.target_database(None)?, task.target_database(context.secret_key.as_ref())?);
+    let written = task.target_database(None)?;
+    let used = task.target_database(context.secret_key.as_ref())?;
     check(leading, "target-database", written, used).await
 }
 

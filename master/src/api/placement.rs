@@ -104,7 +104,8 @@ pub(crate) async fn rebalance(
 
 /// Why every source is where it is, and what every worker may get, as far as this master knows.
 pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
-    let (state, leading) = (read.state(), read.leading());
+    let state = read.state();
+    let leading = read.leading();
     let at = now();
     let mut facts =
         leading.map_or_else(LeaderFacts::default, |leading| leading.sessions.facts(state, at, context.session_ttl).0);

@@ -94,7 +94,8 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             Some(name)
         }
     };
-    let (mut verified, mut notes) = (Vec::new(), Vec::new());
+    let mut verified = Vec::new();
+    let mut notes = Vec::new();
     for (idx, text) in request.config.iter().enumerate() {
         let (source, warnings) = SourceConfig::parse(text)?;
         for warning in warnings {
@@ -264,7 +265,8 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
     }
     let mut elements = Vec::new();
     for (idx, id) in ids.into_iter().enumerate() {
-        let (before, client) = (element(&state, &id, ""), client_seq_of_part(&request.request_id, idx));
+        let before = element(&state, &id, "");
+        let client = client_seq_of_part(&request.request_id, idx);
         leading.cluster.propose_once(leading.token, client, Command::DeleteSource(DeleteSource { source: id })).await?;
         elements.push(before);
     }
@@ -306,7 +308,8 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
     if let Some(flavor) = source.flavor
         && flavor != facts.flavor
     {
-        let (given, found) = (flavor_name(flavor), flavor_name(facts.flavor));
+        let given = flavor_name(flavor);
+        let found = flavor_name(facts.flavor);
         return Err(Error::OtherFlavor { source_id: source.source_id.clone(), given, found });
     }
     let lacks_gtids = Requirement::Gtids.check(facts).filter(|_| source.enable_gtid);
@@ -353,7 +356,8 @@ fn with_key(text: &str, key: &str, value: &str) -> String {
         return edited;
     }
     let lines: Vec<_> = top_level(text).iter().flatten().map(|(key, value)| format!("{key}: {value}")).collect();
-    let (block, config) = (lines.join("\n"), |text: &str| SourceConfig::parse(text).ok().map(|parsed| parsed.0));
+    let block = lines.join("\n");
+    let config = |text: &str| SourceConfig::parse(text).ok().map(|parsed| parsed.0);
     // The rewrite would turn an unquoted password such as `1.10` into a number.
     if config(&block) == config(text) { with_line(&block, key, value) } else { edited }
 }

@@ -64,7 +64,8 @@ pub(crate) async fn operate(
         client_seq_of_part(&request.request_id, &id.source).is_some_and(|client| state.has_carried_out(&client))
     });
     wait::until_reported(leading, &state, &ids).await;
-    let (mut found, mut effects) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut effects = Vec::new();
     for id in &ids {
         if let Some(table) = Box::pin(find(context, &state, id, &request.table, action)).await? {
             let of_gone = if table.name.table.is_empty() { COPY_OF_SCHEMA } else { COPY_OF_GONE };
@@ -115,7 +116,8 @@ async fn find(
     if !config.mode.has_sync() {
         return Err(refusal(text, format!("a task with `task-mode: {}` does not replicate", config.mode)));
     }
-    let (mut names, mut is_gone) = (BTreeSet::new(), false);
+    let mut names = BTreeSet::new();
+    let mut is_gone = false;
     let is_named = |name: &TableName| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text;
     match action {
         TableAction::Resume => names.extend(tables::detached(&config).await?.into_iter().filter(is_named)),

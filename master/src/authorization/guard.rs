@@ -163,8 +163,10 @@ impl Visit<'_> {
         if cannot_be_rebound || self.is_monitoring() {
             return Ok(());
         }
-        let (state, options) = (self.context.cluster.local(), &self.context.access.options);
-        let (name, encoding) = (self.context.name.as_str(), self.header("accept-encoding"));
+        let state = self.context.cluster.local();
+        let options = &self.context.access.options;
+        let name = self.context.name.as_str();
+        let encoding = self.header("accept-encoding");
         let of_pod = options.operator_pod.as_ref().map(|pod| pod.hosts(name, encoding)).unwrap_or_default();
         let own =
             options.allowed_hosts.iter().chain(&of_pod).chain(&options.web_addr).chain([&self.context.advertise_addr]);
@@ -177,7 +179,8 @@ impl Visit<'_> {
     }
 
     fn caller(&self) -> Result<Caller, Denial> {
-        let (state, interface) = (self.context.cluster.local(), self.interface());
+        let state = self.context.cluster.local();
+        let interface = self.interface();
         let policy = self.context.access.policy(&state);
         let cookie =
             (interface == Interface::Console).then(|| login::cookie(self.context, &self.head.headers)).flatten();

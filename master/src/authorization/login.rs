@@ -35,7 +35,8 @@ pub(super) fn cookie(context: &Context, headers: &HeaderMap) -> Option<String> {
 }
 
 fn set_cookie(context: &Context, value: &str, max_age_seconds: i64) -> HeaderValue {
-    let (name, secure) = (cookie_name(context), if context.is_encrypted { "; Secure" } else { "" });
+    let name = cookie_name(context);
+    let secure = if context.is_encrypted { "; Secure" } else { "" };
     let text = format!("{name}={value}; Path=/dashboard; Max-Age={max_age_seconds}; HttpOnly; SameSite=Strict{secure}");
     text.try_into().expect("invariant: name and value are printable ASCII")
 }

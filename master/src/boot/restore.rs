@@ -34,7 +34,8 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
     let file = std::fs::read(&path).map_err(|source| Error::ReadFile { path, source })?;
     let tasks = if asked.resume { RestoredTasks::Keep } else { RestoredTasks::Pause };
     let renewal = renewal(tasks, asked.min_incarnation);
-    let (data_dir, name) = (config.data_dir.clone(), config.name.to_string());
+    let data_dir = config.data_dir.clone();
+    let name = config.name.to_string();
     let n_founders = founders.members.len();
     let work = move || disaster_recovery::restore(&file, Path::new(&data_dir), &name, &founders, &renewal);
     let done = tokio::task::spawn_blocking(work).await;

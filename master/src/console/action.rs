@@ -31,7 +31,8 @@ fn parse(params: &Params) -> Result<Action, Failure> {
 }
 
 async fn explain(visit: &Visit) -> Result<String, Failure> {
-    let (action, frame) = (parse(&visit.url.params)?, visit.frame());
+    let action = parse(&visit.url.params)?;
+    let frame = visit.frame();
     let statement = if action.has("binlog-pos") {
         page::action::failed_statement(&action, &visit.status(action.get("task")).await?)
     } else {

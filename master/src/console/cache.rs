@@ -75,7 +75,8 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
     }
 
     fn slot(&self, key: &str) -> watch::Sender<Slot<T>> {
-        let (mut slots, now) = (self.slots.lock(), Instant::now());
+        let mut slots = self.slots.lock();
+        let now = Instant::now();
         let new = || watch::Sender::new(Slot { fetched: Fetched::default(), due: Some(now) });
         let slot = slots.remove(key).map_or_else(new, |(_, slot)| slot);
         if slots.len() >= MAX_KEYS {

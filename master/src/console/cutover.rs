@@ -45,7 +45,8 @@ pub(super) async fn validation(visit: Visit) -> Response {
 }
 
 async fn find_script(visit: &Visit) -> Result<String, Failure> {
-    let (task, name) = (visit.url.params.get("task"), visit.url.params.get("script"));
+    let task = visit.url.params.get("task");
+    let name = visit.url.params.get("script");
     let find = |scripts: &[pb::CutoverScript]| scripts.iter().find(|it| it.name == name).map(|it| it.text.clone());
     let unknown = || Failure::not_found("this script");
     if !visit.url.params.has("dry-run") {

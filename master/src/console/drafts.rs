@@ -26,7 +26,8 @@ struct Entry {
 impl Drafts {
     /// Returns the unguessable ID of a new wizard.
     pub(super) fn create(&self, caller: &Caller) -> String {
-        let (id, mut entries) = (format!("{:032x}", rand::random::<u128>()), self.0.lock());
+        let id = format!("{:032x}", rand::random::<u128>());
+        let mut entries = self.0.lock();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.used));
         entries.truncate(MAX_DRAFTS - 1);
         entries.push(Entry {

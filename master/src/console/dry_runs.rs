@@ -20,7 +20,8 @@ pub(super) struct DryRuns(Mutex<HashMap<String, Arc<DryRun>>>);
 impl DryRuns {
     /// A failed dry run removes the earlier one, whose verdict is in doubt.
     pub(super) fn record(&self, action: &Action, response: pb::CheckCutoverResponse) {
-        let (task, mut runs) = (action.get("task"), self.0.lock());
+        let task = action.get("task");
+        let mut runs = self.0.lock();
         runs.remove(task);
         if !response.result {
             return;

@@ -20,7 +20,8 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
         state.subtasks_of_task(&task).filter_map(|it| config_of(&context, &state, &it.id).ok()).collect();
     let queries: Vec<_> = configs.iter().map(|config| timeout(LIMIT, Box::pin(source(config)))).collect();
     let answers = join_all(queries).await;
-    let (mut servers, mut databases) = (Servers::default(), BTreeSet::new());
+    let mut servers = Servers::default();
+    let mut databases = BTreeSet::new();
     for (config, answer) in configs.iter().zip(answers) {
         let Ok(Some((server, routed))) = answer else { continue };
         servers.sources.insert(config.id.source.to_string(), server);

@@ -53,8 +53,8 @@ impl Console {
         if status.result && !status.msg.is_empty() && self.api.context.cluster.leader().is_some() {
             status = self.api.query_status(caller.request(request)).await?.into_inner();
         }
-        let (mut last_known, now_ms) =
-            (self.last_known.lock(), clock::wall().0);
+        let mut last_known = self.last_known.lock();
+        let now_ms = clock::wall().0;
         if task.is_empty() && status.result && status.msg.is_empty() {
             last_known.record(status.clone(), now_ms);
             self.confirmed_ms.store(now_ms, Ordering::Relaxed);

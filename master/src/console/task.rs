@@ -31,7 +31,8 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     // Without a leader, each read waits for one, so they run together.
     let (status, tab) = tokio::try_join!(visit.status(name), tab(visit, &task))?;
     let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
-    let (context, state) = (visit.context(), visit.context().cluster.local());
+    let context = visit.context();
+    let state = visit.context().cluster.local();
     let mut setup = setup(&state, &task).unwrap_or_default();
     let master_addrs = context.cluster.client_addresses();
     setup.master_addrs = master_addrs.join(",");
@@ -45,7 +46,9 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
 }
 
 async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
-    let (Visit { console, caller, url }, name, tasks) = (visit, task.as_str(), &visit.context().tasks);
+    let Visit { console, caller, url } = visit;
+    let name = task.as_str();
+    let tasks = &visit.context().tasks;
     // A task that its cutover has stopped has only this tab.
     let state = visit.context().cluster.local();
     let is_stopped = state.task(task).is_none() && state.cutover(task).is_some();
@@ -152,7 +155,8 @@ async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
 
 /// The tables of the validation report, and those that only replication knows.
 async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTable>, String> {
-    let (context, state) = (visit.context(), visit.context().cluster.local());
+    let context = visit.context();
+    let state = visit.context().cluster.local();
     // Viewers may not read the report because of the keys of its differences, which are dropped here.
     let request = Caller::master(context).request(pb::ValidationReportRequest { task_name: task.to_string() });
     let report = body(visit.api().validation_report(request).await)?;

@@ -50,7 +50,8 @@ impl Visit {
     }
 
     pub(super) fn frame(&self) -> Frame {
-        let (context, caller) = (self.context(), self.caller.clone());
+        let context = self.context();
+        let caller = self.caller.clone();
         let user = |name: &str| User {
             name: name.to_owned(),
             role: caller.role().map(|role| role.to_string()).unwrap_or_default(),

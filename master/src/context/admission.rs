@@ -172,7 +172,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_few_commands_begin_while_the_lane_is_busy() {
         let lane = Threads::start("lane", 1).unwrap();
-        let ((started_tx, started_rx), (stop_tx, stop_rx)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (started_tx, started_rx) = mpsc::channel();
+        let (stop_tx, stop_rx) = mpsc::channel::<()>();
         lane.handle().spawn(async move {
             started_tx.send(()).unwrap();
             stop_rx.recv().unwrap_err();

@@ -132,7 +132,8 @@ mod tests {
 
     /// Task `tN` migrates the database `dN`.
     fn state(n_tasks: usize) -> State {
-        let (mut state, source) = (State::default(), SourceId::parse("s").unwrap());
+        let mut state = State::default();
+        let source = SourceId::parse("s").unwrap();
         run(&mut state, Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }));
         let put = PutSource { source: source.clone(), config: ConfigText::new(SOURCE), expect: Expect::Absent };
         run(&mut state, Command::PutSource(put));
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_task_file_is_parsed_again_only_after_it_has_changed() {
-        let (mut state, destinations) = (state(6), Destinations::default());
+        let mut state = state(6);
+        let destinations = Destinations::default();
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 5));
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 0));
 
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_not_remembered() {
-        let (state, destinations) = (state(4), Destinations::default());
+        let state = state(4);
+        let destinations = Destinations::default();
         let others = destinations.of_other_tasks(&state, &task(0), |_| Err(Error::Fatal { reason: "test".into() }));
         assert!(others.is_empty());
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 3));

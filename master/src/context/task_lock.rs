@@ -48,7 +48,8 @@ mod tests {
     #[test]
     fn a_second_operation_is_refused_until_the_first_has_ended() {
         let latches = Latches::default();
-        let (one, other) = (TaskName::parse("one").unwrap(), TaskName::parse("other").unwrap());
+        let one = TaskName::parse("one").unwrap();
+        let other = TaskName::parse("other").unwrap();
         let first = latches.take(&one).unwrap();
         assert_eq!(latches.take(&one).unwrap_err().code().number, 46024);
         let _unrelated = latches.take(&other).unwrap();

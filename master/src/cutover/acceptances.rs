@@ -34,7 +34,8 @@ pub(super) async fn update(
     migration: &Migration,
     revoked: &BTreeSet<FindingId>,
 ) -> Result<BTreeSet<FindingId>, Error> {
-    let (key, target) = (format!("{KEY_PREFIX}{}", migration.task), migration.target.address());
+    let key = format!("{KEY_PREFIX}{}", migration.task);
+    let target = migration.target.address();
     let expect = state.meta(&key).map(|stored| stored.value.clone());
     let before = decode(expect.as_deref().unwrap_or_default(), &target);
     let after = merge(&before, &migration.options.accepted, revoked);

@@ -48,7 +48,8 @@ pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspec
 }
 
 pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
-    let (cutover, migration) = (&record.cutover, &run.migration);
+    let cutover = &record.cutover;
+    let migration = &run.migration;
     // Before the events and the reverse task write anything.
     if !cutover.files.contains_key(VALIDATION) && !cutover.compares() {
         migration.say("the validation report");
@@ -109,7 +110,8 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
 /// Ends after `watch_ms`, or when a rollback or a new copy begins to write to the former source. A new leader reads the
 /// binlog from the commit point again.
 pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
-    let (cutover, migration) = (&record.cutover, &run.migration);
+    let cutover = &record.cutover;
+    let migration = &run.migration;
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
     let expects_writes = || {

@@ -91,7 +91,8 @@ pub(super) async fn on_command_failed(
 }
 
 async fn run_steps(run: &Run<'_>) {
-    let (mut memory, mut outage_began) = (Memory::Empty, None);
+    let mut memory = Memory::Empty;
+    let mut outage_began = None;
     while let Some(record) = run.record().filter(|it| has_work(&it.cutover)) {
         if record.cutover.step.is_some_and(Step::is_timed) {
             outage_began.get_or_insert_with(Instant::now);
@@ -139,7 +140,8 @@ fn decide(run: &Run<'_>, cutover: &Cutover, outage_began: Option<Instant>) -> Ne
 
 /// The memory is taken, so that a step which fails or is dropped closes its connections.
 async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut Memory) -> Result<Event> {
-    let (cutover, point) = (&record.cutover, record.cutover.commit_point.clone().unwrap_or_default());
+    let cutover = &record.cutover;
+    let point = record.cutover.commit_point.clone().unwrap_or_default();
     match (step, std::mem::take(memory)) {
         (Step::Check, _) => {
             let (checked, event) = Box::pin(handover::check(run)).await?;

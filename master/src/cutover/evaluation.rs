@@ -200,9 +200,11 @@ pub(super) async fn shared_locks(context: &Context, state: &State, lifted: &Cuto
         !is_own && (is_blocking || state.cutover_in_force(&other.cutover.task).is_some())
     };
     let others: Vec<_> = state.cutovers().filter(|other| needs_block(other)).collect();
-    let (own, mut findings) = (migration(lifted)?, Vec::new());
+    let own = migration(lifted)?;
+    let mut findings = Vec::new();
     for other in others {
-        let (blocks, other_blocks) = (&lifted.cutover.plan.blocks, &other.cutover.plan.blocks);
+        let blocks = &lifted.cutover.plan.blocks;
+        let other_blocks = &other.cutover.plan.blocks;
         let other = migration(other)?;
         findings.extend(Box::pin(write_block::shared_locks((&own, blocks), (&other, other_blocks))).await?);
     }

@@ -68,7 +68,8 @@ pub(super) struct Prepared {
 }
 
 pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
-    let (migration, status) = (&run.migration, status(run));
+    let migration = &run.migration;
+    let status = status(run);
     // Its reads would hold metadata locks that the outage waits for.
     if let Some(job) = run.leading.statements.last(&migration.task) {
         job.cancel.cancel();
@@ -162,7 +163,8 @@ impl Prepared {
     }
 
     pub(super) async fn block(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<()> {
-        let (migration, held) = (&run.migration, self.held.as_ref());
+        let migration = &run.migration;
+        let held = self.held.as_ref();
         let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
             let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
             Box::pin(write_block::impose(migration, source, session, block.ok_or(DriverProblem::Reconfigured)?, held))
@@ -177,8 +179,9 @@ impl Prepared {
     }
 
     pub(super) async fn drain(&mut self, run: &Run<'_>) -> Result<()> {
-        let (migration, status, Checked { inventory, fingerprint, .. }) =
-            (&run.migration, status(run), &mut self.checked);
+        let migration = &run.migration;
+        let status = status(run);
+        let Checked { inventory, fingerprint, .. } = &mut self.checked;
         let drained = Box::pin(async {
             match &mut self.catch_up {
                 CatchUp::Replication(drain) => {

@@ -72,7 +72,8 @@ pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Res
 /// Waits until the proxies have their standby connections, and until no statement is running that would outlast a hold.
 /// No client waits meanwhile. Returns the processes that are ready for a hold.
 pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
-    let (options, began) = (&run.migration.options, Instant::now());
+    let options = &run.migration.options;
+    let began = Instant::now();
     loop {
         let waited = began.elapsed();
         let (instances, sessions) = standbys(run).await?;
@@ -114,8 +115,8 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
     let mut obstacle = None;
     loop {
         let hold = run.record().and_then(|it| it.cutover.hold()).ok_or(DriverProblem::Reconfigured)?;
-        let (attempt, limit) =
-            (hold.attempt, Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY));
+        let attempt = hold.attempt;
+        let limit = Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY);
         let mut missing = String::new();
         let stopped = stopped(run, Order::Hold(hold), |names| {
             missing = format!("a report of dm-proxy {names}");
@@ -165,9 +166,12 @@ async fn stopped(
     order: Order,
     mut on_missing: impl FnMut(String),
 ) -> std::result::Result<Stopped, String> {
-    let (mut links, mut applied) = (run.leading.proxies.0.subscribe(), run.leading.cluster.node().revision());
+    let mut links = run.leading.proxies.0.subscribe();
+    let mut applied = run.leading.cluster.node().revision();
     loop {
-        let (state, mut stopped, mut missing) = (run.leading.cluster.local(), Stopped::default(), Vec::new());
+        let state = run.leading.cluster.local();
+        let mut stopped = Stopped::default();
+        let mut missing = Vec::new();
         let Some(route) = state.route(&run.migration.task) else { return Ok(stopped) };
         let directive = dm_proxy_gate::Directive { order, ..route.directive(&state) };
         for proxy in &route.proxies {
@@ -201,7 +205,8 @@ async fn stopped(
 /// One census for each of `proxies`.
 async fn ask(leading: &LeaderState, migration: &Migration, proxies: &[Proxy]) -> Result<Vec<Surveyed>> {
     let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(Vec::new()) };
-    let (policy, programs) = (json(&migration.options.proxies), json(&Box::pin(programs(source)).await?));
+    let policy = json(&migration.options.proxies);
+    let programs = json(&Box::pin(programs(source)).await?);
     let shown = join_all(proxies.iter().map(|proxy| logins::ask(leading, proxy))).await;
     let hashes = if shown.iter().flatten().all(Vec::is_empty) {
         Vec::new()

@@ -106,7 +106,8 @@ pub(super) async fn dry_run(
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let given = request.options.unwrap_or_default();
     let revoked = acceptances::parse(&given.revoke)?;
-    let (options, progress) = (options(given, rollback)?, context.cutovers.begin_dry_run(&request.task));
+    let options = options(given, rollback)?;
+    let progress = context.cutovers.begin_dry_run(&request.task);
     let mut migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
     migration.options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let status = LocalStatus { context, leading, task: &task };
@@ -183,7 +184,8 @@ pub(crate) async fn follow(
     leading: &LeaderState,
     request: pb::FollowCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
-    let (mut applied, until) = (leading.cluster.node().revision(), Instant::now() + FOLLOW_WAIT);
+    let mut applied = leading.cluster.node().revision();
+    let until = Instant::now() + FOLLOW_WAIT;
     // A deposed leader must not tell its client to run a command.
     let mut record = find(&leading.read().await?, &request.task)?;
     if record.cutover.id.0 == request.attends {
@@ -213,7 +215,8 @@ pub(crate) fn list(
     view: &StateView,
     request: pb::ListCutoversRequest,
 ) -> Result<pb::ListCutoversResponse, ApiError> {
-    let (state, term) = (view.state(), view.leading().map_or(0, |leading| leading.token.term));
+    let state = view.state();
+    let term = view.leading().map_or(0, |leading| leading.token.term);
     let records = state.cutovers().filter(|it| request.task.is_empty() || it.subject().as_str() == request.task);
     let mut records: Vec<_> = records.collect();
     records.sort_by(|a, b| (a.subject(), a.cutover.id).cmp(&(b.subject(), b.cutover.id)));

@@ -17,7 +17,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks that the reverse task can still start at the commit point.
 pub(super) async fn check_reverse(context: &Context, leading: &LeaderState, record: &CutoverRecord) -> Result<()> {
-    let (cutover, state) = (&record.cutover, leading.cluster.local());
+    let cutover = &record.cutover;
+    let state = leading.cluster.local();
     cutover.check_reverse().map_err(|refusal| Rejection::CutoverRefuses { task: cutover.task.clone(), refusal })?;
     if state.task(&record.opposite).is_some() {
         let sources = state.subtasks_of_task(&record.opposite).map(|it| it.id.source.clone()).collect();

@@ -89,8 +89,8 @@ pub(crate) async fn start(
     } else if cutover.has_repair_begun && !accept_partial_repair {
         return Err(failed(DriverProblem::PartlyRepaired.into()));
     } else {
-        let (cause, traffic) =
-            (cutover.discard_cause(plan.loss.is_target_alive), requests::traffic(context, &request)?);
+        let cause = cutover.discard_cause(plan.loss.is_target_alive);
+        let traffic = requests::traffic(context, &request)?;
         let discard = Discard { cause, traffic, accepts_partial_repair: accept_partial_repair };
         run::propose(leading, cutover, Event::Discard(discard)).await?;
         requests::answer(context, leading, &request.task)?
@@ -115,7 +115,8 @@ impl Plan {
         let Some(record) = state.revocable_cutover(last.subject()).cloned() else {
             return Err(failed(DriverProblem::NotCutOver { task: task.to_owned() }.into()));
         };
-        let (cutover, migration) = (&record.cutover, revocable::migration(context, &record).map_err(failed)?);
+        let cutover = &record.cutover;
+        let migration = revocable::migration(context, &record).map_err(failed)?;
         // Every method lifts the cutover's write block.
         Box::pin(shared_locks(context, state, &record)).await.and_then(Failure::unless_empty).map_err(failed)?;
 
@@ -126,7 +127,8 @@ impl Plan {
         let subtask = status.sources.into_iter().flat_map(|source| source.sub_task_status).next().unwrap_or_default();
         let point = cutover.commit_point.clone().unwrap_or_default();
         let loss = Box::pin(reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
-        let (is_target_alive, has_reverse_task) = (loss.is_target_alive, config.is_some());
+        let is_target_alive = loss.is_target_alive;
+        let has_reverse_task = config.is_some();
         context.cutovers.note_target(&cutover.task, cutover.id, is_target_alive);
 
         // A reverse task without a worker may be about to get one, and a comparison needs a worker, too.
@@ -158,7 +160,8 @@ impl Plan {
 
     /// The cutover with the sides swapped that carries the method out.
     async fn to_move(&self, context: &Context, state: &State) -> Result<Move, ApiError> {
-        let (task, rollback) = (self.record.opposite.clone(), Some(self.method));
+        let task = self.record.opposite.clone();
+        let rollback = Some(self.method);
         match self.method {
             Method::Reverse => Ok(Move::along(context, state, task, rollback).await?),
             Method::Compare => {
@@ -171,7 +174,9 @@ impl Plan {
 
     /// What the rollback does, how long writes pause, what can be lost, and what replicates afterwards.
     fn describe(&self, state: &State, max_downtime_ms: u64) -> Vec<String> {
-        let (cutover, source, target) = (&self.record.cutover, &self.source, &self.target);
+        let cutover = &self.record.cutover;
+        let source = &self.source;
+        let target = &self.target;
         let limit = format!("at most {} (--max-downtime)", human::millis(max_downtime_ms));
         match self.method {
             Method::Reverse => vec![
@@ -205,7 +210,9 @@ impl Plan {
     }
 
     fn describe_discard(&self, state: &State) -> Vec<String> {
-        let (cutover, source, is_alive) = (&self.record.cutover, &self.source, self.loss.is_target_alive);
+        let cutover = &self.record.cutover;
+        let source = &self.source;
+        let is_alive = self.loss.is_target_alive;
         let task = shell_word(cutover.task.as_str());
         let mut lines = vec![format!("Method discard: DM opens {source} at once, and pauses no writes.")];
         lines.extend(self.incomparable.iter().map(|failure| format!("No other method is possible: {failure}.")));

@@ -76,7 +76,8 @@ pub(super) fn migration(
 ) -> std::result::Result<Migration, Error> {
     let mut subtasks = Vec::new();
     for SubtaskFiles { source_file, task_file, address, .. } in files {
-        let (config, source) = (TaskConfig::parse(task_file.as_str())?.0, SourceConfig::parse(source_file.as_str())?.0);
+        let config = TaskConfig::parse(task_file.as_str())?.0;
+        let source = SourceConfig::parse(source_file.as_str())?.0;
         if !config.mode.has_target() {
             return Err(Error::NoTarget { task: task.to_string() });
         }

@@ -54,14 +54,16 @@ pub(crate) async fn check(
         0 => DEFAULT_TIME_LIMIT,
         ms => Duration::from_millis(ms).min(MAX_TIME_LIMIT),
     };
-    let (files, progress) = (run::files_of(context, &state, &task)?, watch::Sender::default());
+    let files = run::files_of(context, &state, &task)?;
+    let progress = watch::Sender::default();
     let migration = run::migration(context, &task, &files, Options::default(), progress.clone())?;
     let throttles = throttles(&state, &task);
     let id = rand::random_range(1..u64::from(u32::MAX));
     let job = Arc::new(Job::new(id, clock::wall(), log, progress, leading.cancel.child_token()));
     leading.statements.replace(task, Arc::clone(&job));
     let check = Some(job.to_message(Detail::Causes));
-    let (own_context, leading) = (context.clone(), Arc::clone(leading));
+    let own_context = context.clone();
+    let leading = Arc::clone(leading);
     context.tasks.spawn("check-statements", async move {
         let status = LocalStatus { context: &own_context, leading: &leading, task: &migration.task };
         let proxied = leading.proxies.workloads(&leading.cluster.local(), &migration.task).await;

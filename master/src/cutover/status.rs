@@ -36,7 +36,8 @@ pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
 
 /// `term`: that of the leader who answers.
 pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term: u64) -> pb::CutoverStatus {
-    let (cutover, now) = (&record.cutover, clock::wall());
+    let cutover = &record.cutover;
+    let now = clock::wall();
     let began_at = cutover.outage_began_at();
     let point = cutover.commit_point.as_ref();
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
@@ -268,7 +269,9 @@ fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
 }
 
 fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
-    let (source, target, pause) = (&status.source_side, &status.target_side, human::millis(status.downtime_ms));
+    let source = &status.source_side;
+    let target = &status.target_side;
+    let pause = human::millis(status.downtime_ms);
     let noun = if cutover.is_rollback() { "rollback" } else { "cutover" };
     let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
     let state = match (&cutover.undo, cutover.stage()) {
@@ -354,7 +357,8 @@ fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
 }
 
 fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
-    let (cutover, mut steps) = (&record.cutover, Vec::new());
+    let cutover = &record.cutover;
+    let mut steps = Vec::new();
     let task = shell_word(record.subject().as_str());
     if status.target_unreachable {
         return rollback::next_steps(record, status);

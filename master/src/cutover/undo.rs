@@ -81,7 +81,8 @@ async fn restart(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     for files in &record.subtasks {
         if run.subtasks(std::slice::from_ref(&files.source)).is_empty() {
             run.create_source(&files.source, files.source_file.as_str()).await?;
-            let (task, sources) = (files.task_file.as_str().to_owned(), vec![files.source.to_string()]);
+            let task = files.task_file.as_str().to_owned();
+            let sources = vec![files.source.to_string()];
             run.start_task(pb::StartTaskRequest { task, sources, ..Default::default() }).await?;
         }
     }

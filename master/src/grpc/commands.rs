@@ -206,7 +206,8 @@ commands! {
         type BackupStream = BackupStream;
 
         async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
-            let (context, caller) = (&self.context, Caller::of(request.extensions()));
+            let context = &self.context;
+            let caller = Caller::of(request.extensions());
             audit::admit(context, &caller, Rpc::Backup, "backup", request.get_ref())?;
             let _slot = context.admission.command(Rpc::Backup.name).await?;
             let chunks = backup::backup(context).await?;

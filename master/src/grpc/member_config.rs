@@ -34,7 +34,8 @@ enum MemberClient {
 
 /// The settings of a master or a worker.
 pub(super) async fn get(service: &ApiService, request: Request<GetCfgRequest>) -> Result<GetCfgResponse, ApiError> {
-    let (context, message) = (&service.context, request.get_ref());
+    let context = &service.context;
+    let message = request.get_ref();
     let to = Addressee { name: message.name.clone(), is_master: message.r#type() == CfgType::MasterType };
     if to.is_master && to.name == context.name.as_str() {
         return Ok(GetCfgResponse { result: true, msg: String::new(), cfg: context.config_text.clone() });
@@ -53,7 +54,8 @@ pub(super) async fn diagnostics(
     service: &ApiService,
     request: Request<GetDiagnosticsRequest>,
 ) -> Result<GetDiagnosticsResponse, ApiError> {
-    let (context, message) = (&service.context, request.get_ref());
+    let context = &service.context;
+    let message = request.get_ref();
     let to = Addressee { name: message.name.clone(), is_master: !message.worker };
     if to.is_master && to.name == context.name.as_str() {
         return Ok(GetDiagnosticsResponse {
@@ -81,7 +83,8 @@ async fn relay<T, R, F: Future<Output = Result<Response<R>, Status>>>(
     send: impl FnOnce(MemberClient, Request<T>) -> F,
 ) -> Result<R, ApiError> {
     let (metadata, extensions, request) = request.into_parts();
-    let (context, state) = (&service.context, service.context.cluster.local());
+    let context = &service.context;
+    let state = service.context.cluster.local();
     let (kind, addr) = if is_master {
         ("master", state.masters().find(|it| it.name.as_str() == name).map(|it| it.addresses.client.clone()))
     } else {

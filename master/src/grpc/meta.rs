@@ -39,7 +39,8 @@ fn check_room(state: &State, client: Option<&(String, u64)>, key: &str, value: &
         return Ok(());
     }
     let present = state.meta(key).map(|present| present.value.len());
-    let (n_bytes, n_keys) = (state.meta_bytes(), state.meta_keys().len());
+    let n_bytes = state.meta_bytes();
+    let n_keys = state.meta_keys().len();
     let grows_by = match present {
         Some(present) => value.len().saturating_sub(present),
         None => key.len() + value.len(),

@@ -24,7 +24,8 @@ impl Proxies for ApiService {
         self.admit(request.extensions(), Rpc::AttachProxy)?;
         let is_remote = request.extensions().get::<Port>() == Some(&Port::Proxies);
         let (outbox, queue) = mpsc::channel(stream::OUTBOX);
-        let (context, caller) = (self.context.clone(), Caller::of(request.extensions()));
+        let context = self.context.clone();
+        let caller = Caller::of(request.extensions());
         self.context.tasks.spawn("proxy", async move {
             // In a cluster without access control, a proxy needs no credential whose use could be recorded.
             let record = |hello: &Hello, outcome: Outcome| {

@@ -34,12 +34,14 @@ impl Session for ApiService {
         self.admit(request.extensions(), Rpc::Attach)?;
         let (outbox, queue) = mpsc::channel(OUTBOX);
         // Assignments contain passwords, so revoking a worker's role must also end its open stream.
-        let (context, caller) = (self.context.clone(), Caller::of(request.extensions()));
+        let context = self.context.clone();
+        let caller = Caller::of(request.extensions());
         let checked = move |message| caller.require(&context, Rpc::Attach).map_err(Status::from).and(message);
         let messages = ReceiverStream::new(queue).map(checked).boxed();
         let refusal = match self.route(request.metadata()).await? {
             RequestRoute::Here(leading) => {
-                let (context, inbox) = (self.context.clone(), request.into_inner());
+                let context = self.context.clone();
+                let inbox = request.into_inner();
                 self.context.tasks.spawn("session", worker_stream::serve(context, leading, inbox, outbox));
                 return Ok(Response::new(messages));
             }

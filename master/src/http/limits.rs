@@ -98,7 +98,8 @@ impl Budget {
 
     async fn buffer(&self, chunks: &mut BodyDataStream) -> Result<(Vec<u8>, SemaphorePermit<'_>), HttpRefusal> {
         let reserve = |n_bytes: usize| self.bytes.try_acquire_many(u32::try_from(n_bytes).ok()?).ok();
-        let (mut body, mut memory) = (Vec::new(), reserve(0).ok_or(OVERLOADED)?);
+        let mut body = Vec::new();
+        let mut memory = reserve(0).ok_or(OVERLOADED)?;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|_| INCOMPLETE)?;
             if body.len() + chunk.len() > self.max_body_bytes {

@@ -21,9 +21,11 @@ use crate::leader_state::statuses::{Reported, Statuses};
 /// Subtasks that are finished or must be stopped end here, and so do those of a source that is being moved away. They
 /// are released when the worker does not report them any more.
 pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
-    let (mut subtasks, mut ending) = (Vec::new(), Vec::new());
+    let mut subtasks = Vec::new();
+    let mut ending = Vec::new();
     let mut peers = BTreeSet::new();
-    let (mut relays, mut relay_texts) = (Vec::new(), Vec::new());
+    let mut relays = Vec::new();
+    let mut relay_texts = Vec::new();
     for assignment in state.assignment_for(session) {
         relays.extend(relay(state, assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {

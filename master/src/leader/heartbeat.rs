@@ -26,7 +26,8 @@ pub fn read(message: wire::Heartbeat) -> Heartbeat {
 
 fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
     let id = SubtaskId::new(TaskName::parse(message.task).ok()?, SourceId::parse(message.source).ok()?);
-    let (progress, status) = (message.progress.as_ref(), message.status.as_ref());
+    let progress = message.progress.as_ref();
+    let status = message.status.as_ref();
     let count = |n: i64| u64::try_from(n).unwrap_or(0);
     Some(ObservedSubtask {
         desired_revision: Revision(message.desired_revision),

@@ -19,7 +19,8 @@ pub async fn answer(context: &Context, leading: &LeaderState, request: LockReque
     let (Ok(task), Ok(source)) = (TaskName::parse(task.as_str()), SourceId::parse(source.as_str())) else {
         return Err(Error::BadArgument { what: "subtask", text: format!("{task}/{source}") });
     };
-    let (id, epoch) = (SubtaskId::new(task, source), Epoch(epoch));
+    let id = SubtaskId::new(task, source);
+    let epoch = Epoch(epoch);
     if let Some(bytes) = report {
         let report: ShardReport = blocking(move || serde_json::from_slice(&bytes).map_err(unreadable)).await?;
         let command = ReportShards { subtask: id.clone(), epoch, report: ShardReport { version, ..report } };

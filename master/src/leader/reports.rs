@@ -72,7 +72,8 @@ pub fn commands(
 ) -> Vec<Command> {
     let mut commands = Vec::new();
     for report in &heartbeat.subtasks {
-        let (id, epoch) = (&report.subtask, report.epoch);
+        let id = &report.subtask;
+        let epoch = report.epoch;
         let Some(subtask) = state.subtask_owned_by(id, session, epoch) else { continue };
         let is_there = |id: &&OperatorId| subtask.is_pending(**id);
         let used: Vec<OperatorId> = report.consumed_operators.iter().filter(is_there).copied().collect();

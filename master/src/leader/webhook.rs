@@ -86,7 +86,9 @@ impl Webhook {
 
     /// Returns false if the event has to be sent again.
     async fn send(&self, timeline: &Timeline, event: &Event, metrics: &MasterMetrics) -> bool {
-        let (task, kind, id) = (timeline.task(), event.kind.as_str(), timeline.id_of(event));
+        let task = timeline.task();
+        let kind = event.kind.as_str();
+        let id = timeline.id_of(event);
         let time = Timestamp::from_second(event.time.0 / 1_000).unwrap_or_default().to_string();
         match self.endpoint.post(&id, self.template.render(timeline, event, &time)).await {
             Ok(()) => {

@@ -256,7 +256,8 @@ fn take_heartbeat(
     in_flight: &InFlight,
     message: wire::Heartbeat,
 ) -> LeaderMessage {
-    let (state, seq) = (leading.cluster.local(), message.seq);
+    let state = leading.cluster.local();
+    let seq = message.seq;
     let heartbeat = heartbeat::read(message);
     leading.statuses.take(&state, session, &heartbeat);
     context.metrics.reports_ignored(reports::n_ignored(&state, session, &heartbeat));
@@ -267,7 +268,9 @@ fn take_heartbeat(
     let commands = in_flight.begin(commands);
     if !commands.is_empty() {
         // in a task of its own: a heartbeat must not wait for a disk
-        let (context_, leading, in_flight) = (context.clone(), Arc::clone(leading), in_flight.clone());
+        let context_ = context.clone();
+        let leading = Arc::clone(leading);
+        let in_flight = in_flight.clone();
         context.tasks.spawn("heartbeat commands", async move {
             let results = leading.propose_all(commands.clone()).await;
             in_flight.finish(&commands);
@@ -341,7 +344,9 @@ async fn finish(
         WorkerStreamEnd::Broken => {
             if leading.sessions.broken(stream, now()) {
                 info!(%worker, session = %stream.session, "stream broke, dialling the worker");
-                let (leading, stream, addr) = (Arc::clone(leading), stream.clone(), addr.to_owned());
+                let leading = Arc::clone(leading);
+                let stream = stream.clone();
+                let addr = addr.to_owned();
                 context.tasks.spawn("redial", async move {
                     // A killed process may lose its stream before its port is closed. Until then, a connection is
                     // accepted or reset, which proves nothing.

@@ -228,8 +228,11 @@ mod tests {
 
     #[test]
     fn a_round_of_balancing_continues_at_once_until_something_else_is_placed() {
-        let (state, statuses, placements) = (State::default(), Statuses::default(), Placements::new(Millis(0)));
-        let (source, worker) = (SourceId::parse("s").unwrap(), WorkerName::parse("w").unwrap());
+        let state = State::default();
+        let statuses = Statuses::default();
+        let placements = Placements::new(Millis(0));
+        let source = SourceId::parse("s").unwrap();
+        let worker = WorkerName::parse("w").unwrap();
         let balance_after = |step: &PlacementStep, reason| {
             let plan = PlacementPlan { moves: vec![Move { step: step.clone(), reason }] };
             placements.planned(&plan, Balance::Never, false, QUIET);
@@ -261,7 +264,8 @@ mod tests {
 
     #[test]
     fn loads_are_evened_out_only_after_quiet_or_when_asked() {
-        let (state, statuses) = (State::default(), Statuses::default());
+        let state = State::default();
+        let statuses = Statuses::default();
         let placements = Placements::new(Millis(1_000));
         assert_eq!(placements.balance(&state, &statuses, true, Millis(10_999)), Balance::Never);
         assert_eq!(placements.balance(&state, &statuses, true, Millis(11_000)), Balance::AtGap(GAP));

@@ -64,7 +64,8 @@ impl Proxies {
 
     /// The lack of an answer is returned as an error of the proxy.
     pub(crate) async fn ask(&self, proxy: &Proxy, question: question::Body) -> answer::Body {
-        let (mut links, (reply, answer)) = (self.0.subscribe(), oneshot::channel());
+        let mut links = self.0.subscribe();
+        let (reply, answer) = oneshot::channel();
         let asked = async {
             let heard = timeout(RECONNECT_LIMIT, links.wait_for(|all| all.contains_key(&proxy.instance_uuid)));
             let questions = heard.await.ok()?.ok()?.get(&proxy.instance_uuid)?.questions.clone();

@@ -456,7 +456,8 @@ mod tests {
 
     #[test]
     fn a_stream_is_not_dropped_for_a_state_that_was_read_before_its_session_opened() {
-        let (before, sessions) = (state(0), Sessions::new(Millis(0), GRACE));
+        let before = state(0);
+        let sessions = Sessions::new(Millis(0), GRACE);
         let newer = sessions.attach(SessionId(before.applied().0 + 1), Millis(10));
         let older = sessions.attach(SessionId(before.applied().0 - 1), Millis(10));
         sessions.facts(&before, Millis(20), Millis(5_000));

@@ -215,11 +215,15 @@ fn cutover_command(a: usize, b: usize, state: &State) -> Command {
         return Command::SetClusterVersion(SetClusterVersion { version: 5 });
     }
     let Some(record) = state.cutovers().next().filter(|_| b > 0) else {
-        let (options, subtasks, target_address) = (Options::default(), Vec::new(), String::new());
-        let (task, opposite) = (task(a), task(a ^ 1));
+        let options = Options::default();
+        let subtasks = Vec::new();
+        let target_address = String::new();
+        let opposite = task(a ^ 1);
+        let task = task(a);
         return Command::BeginCutover(BeginCutover { task, opposite, term: 1, options, subtasks, target_address });
     };
-    let (task, id) = (record.cutover.task.clone(), record.cutover.id);
+    let task = record.cutover.task.clone();
+    let id = record.cutover.id;
     match b {
         1 => Command::ForgetCutover(ForgetCutover { task, revision: record.revision }),
         _ => Command::AdvanceCutover(AdvanceCutover { task, id, event: Event::Undo(Cause::Cancelled) }),
@@ -283,7 +287,8 @@ fn replay(mut state: State, log: &[(Revision, Entry)]) -> State {
 
 /// Whether two states are equal except for what every entry changes.
 fn is_same_but_for_the_index(a: &State, b: &State) -> bool {
-    let (mut a, mut b) = (a.to_parts(), b.to_parts());
+    let mut a = a.to_parts();
+    let mut b = b.to_parts();
     a.applied = b.applied;
     a.clients = Vec::new();
     b.clients = Vec::new();

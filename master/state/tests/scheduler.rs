@@ -152,7 +152,8 @@ fn a_lost_worker_is_replaced_in_one_entry_and_its_return_moves_nothing() {
 
 #[test]
 fn a_plan_is_computed_again_only_when_an_input_has_changed() {
-    let (mut cluster, mut last) = (Cluster::new(2, 3), LastPlan::default());
+    let mut cluster = Cluster::new(2, 3);
+    let mut last = LastPlan::default();
     // A new plan is allocated while the old one exists, so its moves have another address.
     let mut checked_update = |cluster: &Cluster, balance: Balance| {
         let plan = last.update(&cluster.state, cluster.facts.clone(), balance);

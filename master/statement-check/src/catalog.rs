@@ -45,7 +45,8 @@ struct Objects {
 /// A server cannot be read.
 pub async fn mirror_catalog(migration: &Migration, source: &Source) -> Result<MirrorCatalog> {
     let inventory = Inventory::read(migration).await?;
-    let (mut server, mut target) = (source.connect().await?, migration.connect_target().await?);
+    let mut server = source.connect().await?;
+    let mut target = migration.connect_target().await?;
     let catalog = Catalog::read(&inventory, (0, source), &mut server, &mut target).await?;
     // A proxy does not rewrite statements, so the application would not find a table under another name.
     let keeps_name =
@@ -73,13 +74,15 @@ impl Catalog {
             version: Some(facts.version_in_comments()),
             tidb_comments: false,
         };
-        let (mut own, mut other) = (Objects::read(server).await?, Objects::read(target).await?);
+        let mut own = Objects::read(server).await?;
+        let mut other = Objects::read(target).await?;
         let route = |view: &TableName| {
             Some((view.clone(), source.rules.router.route_table(view, source.id().as_str()).ok()?.table))
         };
         let views = own.relations.keys().filter(|it| source.rules.block_allow.allows_schema(&it.schema));
         let mut routes: BTreeMap<_, _> = views.filter_map(route).collect();
-        let (mut pairs, mut shards) = (BTreeMap::new(), BTreeSet::new());
+        let mut pairs = BTreeMap::new();
+        let mut shards = BTreeSet::new();
         for table in inventory.tables.values() {
             for shard in table.shards.iter().filter(|it| it.source_idx == source_idx) {
                 let key = own.key(&shard.name);

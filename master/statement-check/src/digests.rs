@@ -13,7 +13,8 @@ const DIGESTS: &str = "performance_schema.events_statements_summary_by_digest";
 
 /// Adds to `tally` what the source does not record or show.
 pub(crate) async fn read(source: &Source, server: &mut Inspector, tally: &mut Tally) -> Result<Workload> {
-    let (mut workload, id) = (Workload::default(), source.id().to_string());
+    let mut workload = Workload::default();
+    let id = source.id().to_string();
     if !server.is_on("performance_schema").await? {
         tally.add_gap(Unchecked::PerformanceSchemaOff { source: id }, 0);
         return Ok(workload);

@@ -95,7 +95,10 @@ async fn check_workload(
     request: &Request<'_>,
     given: Option<(&Workload, String)>,
 ) -> Result<(Report, bool)> {
-    let (began, mut tally, mut origins, mut uses_task) = (Instant::now(), Tally::default(), Vec::new(), false);
+    let began = Instant::now();
+    let mut tally = Tally::default();
+    let mut origins = Vec::new();
+    let mut uses_task = false;
     for name in request.proxied.silent.iter().filter(|_| request.workload.is_none()) {
         tally.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
     }
@@ -122,8 +125,8 @@ async fn check_workload(
             &recorded
         };
         let settings = request.throttles.get(source.id()).cloned().unwrap_or_default();
-        let (settings, throttle) =
-            (Throttle { copy: settings.validation, ..settings }, dm_throttle::Throttle::default());
+        let settings = Throttle { copy: settings.validation, ..settings };
+        let throttle = dm_throttle::Throttle::default();
         let run = Run { migration, source_idx, server, cluster, deadline };
         tokio::select! {
             biased;

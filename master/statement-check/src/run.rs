@@ -56,7 +56,8 @@ impl<S: TaskStatus> Run<'_, S> {
         limiter: &Limiter,
         tally: &mut Tally,
     ) -> Result<bool> {
-        let (migration, source) = (self.migration, &self.migration.sources[self.source_idx]);
+        let migration = self.migration;
+        let source = &self.migration.sources[self.source_idx];
         migration.say(format!("the analysis of the statements of {}", source.side()));
         let mut target = migration.connect_target().await?;
         let catalog =
@@ -113,9 +114,11 @@ impl<S: TaskStatus> Run<'_, S> {
 
     /// The samples that concern the task. Those that the time did not suffice for have no analysis.
     async fn analyze<'w>(&self, workload: &'w Workload, catalog: &Arc<Catalog>) -> Vec<(Trial<'w>, Option<Analysis>)> {
-        let (kinds, mut trials) = (workload.kinds(), Vec::new());
+        let kinds = workload.kinds();
+        let mut trials = Vec::new();
         let mut analyses = Arc::clone(catalog).analyze(kinds.iter().copied().cloned().collect());
-        let (deadline, mut is_late) = (Instant::now() + self.remaining() / 2, false);
+        let deadline = Instant::now() + self.remaining() / 2;
+        let mut is_late = false;
         for kind in kinds {
             for sample in &kind.samples {
                 let analysis = if is_late { None } else { timeout_at(deadline, analyses.recv()).await.ok().flatten() };
@@ -136,7 +139,9 @@ impl<S: TaskStatus> Run<'_, S> {
     ) -> Result<()> {
         // Before that, two empty answers would prove nothing.
         let is_current = self.catch_up().await?.is_some();
-        let (n_trials, mut suspects, mut confirmed_at) = (trials.len(), Vec::new(), Instant::now());
+        let n_trials = trials.len();
+        let mut suspects = Vec::new();
+        let mut confirmed_at = Instant::now();
         for (trial_idx, (trial, analysis)) in trials.iter_mut().enumerate() {
             self.migration.say(format!("the check of statement {} of {n_trials}", trial_idx + 1));
             match &*analysis {
@@ -230,7 +235,8 @@ fn has_uuid(server: &ServerFacts) -> bool {
 
 fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
     for of_kind in trials.chunk_by(|(one, _), (other, _)| std::ptr::eq(one.kind, other.kind)) {
-        let (kind, mut outcomes) = (of_kind[0].0.kind, Vec::new());
+        let kind = of_kind[0].0.kind;
+        let mut outcomes = Vec::new();
         for (trial, analysis) in of_kind {
             // A workload that consists of accepted settings must not count as checked.
             if matches!((analysis, &trial.outcome), (Some(Analysis::Session(_)), Some((Outcome::Accepted, _)))) {
@@ -241,7 +247,8 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
                 outcomes.push((outcome, Example { sql: trial.sample.sql.reveal().to_owned(), observation }));
             }
         }
-        let (database, text) = (kind.database.clone(), kind.pattern.clone());
+        let database = kind.database.clone();
+        let text = kind.pattern.clone();
         tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
     }
 }

@@ -133,7 +133,8 @@ impl TrialConnection {
             }
             // A row that is too large fails the connection. If the server is gone, the next login reports that.
             Ok(Ok(None) | Err(_)) | Err(_) => {
-                let (seconds, mib) = (TIME_LIMIT.as_secs(), MAX_BYTES >> 20);
+                let seconds = TIME_LIMIT.as_secs();
+                let mib = MAX_BYTES >> 20;
                 let message = format!("no complete answer within {seconds} s, {MAX_ROWS} rows and {mib} MiB");
                 return Ok(Err(ErrorReply { number: INTERRUPTED, message }));
             }
@@ -209,7 +210,8 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| self.is_busy) else { return };
-        let (config, facts) = (self.config.clone(), self.facts.clone());
+        let config = self.config.clone();
+        let facts = self.facts.clone();
         // Detached, because the check may have been cancelled.
         runtime.spawn(async move {
             let mut server = Box::pin(Inspector::connect(&config)).await?;

@@ -22,7 +22,10 @@ const GOAL: Duration = Duration::from_millis(200);
 const N_ROUNDS: usize = 11;
 
 fn main() -> ExitCode {
-    let (all, one, tables, mut last_known) = (status(1_000), status(1), tables(10_000), LastKnown::default());
+    let all = status(1_000);
+    let one = status(1);
+    let tables = tables(10_000);
+    let mut last_known = LastKnown::default();
     let mut slowest = Duration::ZERO;
     for query in ["", "q=99", "sort=lag&page=20"] {
         slowest = slowest.max(measure("1,000 tasks", query, |frame| {

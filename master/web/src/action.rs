@@ -118,7 +118,9 @@ impl Action {
     pub fn parse(command_line: &str) -> Option<Self> {
         let words = shlex::split(command_line.strip_prefix("dmctl ")?)?;
         let (verb, rest) = verbs::ALL.iter().find_map(|it| Some((*it, it.strip_name(words.clone())?)))?;
-        let (mut action, mut arguments, mut words) = (Self::new(verb), verb.arguments.iter(), rest.into_iter());
+        let mut action = Self::new(verb);
+        let mut arguments = verb.arguments.iter();
+        let mut words = rest.into_iter();
         while let Some(word) = words.next() {
             let is_named = |name: &str| word == format!("--{name}") || word == format!("-{}", &name[..1]);
             action = if word.starts_with('<') && word.ends_with('>') {

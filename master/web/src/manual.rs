@@ -11,7 +11,8 @@ use crate::{
 /// A page without its images. `markdown` must be trusted, because its links are not checked.
 pub fn render(frame: &Frame, markdown: &str) -> String {
     let mut events = Vec::new();
-    let (mut start_idx, mut text) = (0, String::new());
+    let mut start_idx = 0;
+    let mut text = String::new();
     for mut event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
         match &mut event {
             Event::Start(Tag::Heading { .. } | Tag::Image { .. }) => (start_idx, text) = (events.len(), String::new()),

@@ -69,10 +69,12 @@ fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
 fn the_mirror_tab_draws_both_servers_to_one_scale() {
     let side =
         |total_micros, plan: &str| Some(pb::MirroredSide { total_micros, plan: plan.into(), ..Default::default() });
-    let (source, target) = (side(1_000, "type=ref"), side(4_000, "type=ALL"));
+    let source = side(1_000, "type=ref");
+    let target = side(4_000, "type=ALL");
     let digest = pb::MirroredDigest { text: "SELECT <b>".into(), slower: true, source, target, ..Default::default() };
     let report = pb::MirrorReport { state: "findings".into(), digests: vec![digest], ..Default::default() };
-    let (status, tab) = (response(vec![running("t", 0)]), task::Tab::Mirror(Some(report)));
+    let status = response(vec![running("t", 0)]);
+    let tab = task::Tab::Mirror(Some(report));
     let html = task::render(&frame(""), &status, &task::Setup::default(), &tab).unwrap();
     for part in ["data-mirror=\"Slower\"", "width=\"25.00%\"", "width=\"100.00%\"", "type=ALL", "SELECT &lt;b&gt;"] {
         assert!(html.contains(part), "{part} in {html}");
@@ -201,7 +203,8 @@ fn a_week_of_merged_samples_is_one_line_with_dates() {
     let sample =
         |day: i64| pb::LagSample { time_ms: day * span_ms, span_ms, lag_seconds: 8 - day, ..Default::default() };
     let series = vec![pb::LagSeries { samples: (1..=7).map(sample).collect(), ..Default::default() }];
-    let (timeline, now_ms) = (pb::GetTimelineResponse { series, ..Default::default() }, 7 * span_ms);
+    let timeline = pb::GetTimelineResponse { series, ..Default::default() };
+    let now_ms = 7 * span_ms;
     let chart = Chart::new(Measure::Lag, &timeline, now_ms, Chart::whole_span_ms(&timeline, now_ms));
     let svg = chart.render("Lag", &[]).into_string();
     assert_eq!(svg.matches("class=\"curve\"").count(), 1);

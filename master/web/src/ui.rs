@@ -143,7 +143,8 @@ pub fn main_button(frame: &Frame, action: &Action) -> Markup {
 }
 
 fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Markup {
-    let (verb, line) = (action.verb, action.command_line());
+    let verb = action.verb;
+    let line = action.command_line();
     html! {
         @if frame.offers(action) {
             @if action.only_reads() {

@@ -46,7 +46,8 @@ fn a_failed_hold_is_neither_repeated_nor_reported() {
 
 #[test]
 fn a_proxy_that_starts_during_a_hold_serves_nobody() {
-    let (mut gate, directive) = (Gate::default(), at(2, Source, Order::Hold(hold(1))));
+    let mut gate = Gate::default();
+    let directive = at(2, Source, Order::Hold(hold(1)));
     assert_eq!(gate.on_directive(directive), []);
     assert!(gate.status().has_stopped_for(&directive));
 }
@@ -60,7 +61,8 @@ fn sessions_that_have_missed_the_hold_are_closed() {
 #[test]
 fn a_restored_cluster_neither_changes_the_side_nor_ends_a_hold() {
     let restored = |side| Directive { incarnation: 2, ..at(1, side, Order::Forward) };
-    let (mut moved, mut held) = (Gate::default(), holding());
+    let mut moved = Gate::default();
+    let mut held = holding();
     moved.on_directive(at(9, Target, Order::Forward));
     held.on_held(hold(1));
     for gate in [&mut moved, &mut held] {
@@ -74,7 +76,8 @@ fn a_restored_cluster_neither_changes_the_side_nor_ends_a_hold() {
 #[test]
 fn a_successor_resumes_only_while_no_hold_can_have_been_counted() {
     assert_eq!(Gate::default().status().resumable(), None);
-    let (mut gate, mut successor) = (holding(), Gate::default());
+    let mut gate = holding();
+    let mut successor = Gate::default();
     assert_eq!(successor.on_directive(gate.status().resumable().unwrap()), [Action::Forward(Source)]);
     assert_eq!(successor.on_directive(at(3, Source, Order::Hold(hold(1)))).last(), Some(&Action::Hold(hold(1))));
     gate.on_held(hold(1));

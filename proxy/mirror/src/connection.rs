@@ -89,7 +89,8 @@ impl Outcome {
         if !matches!(self, Self::TimedOut) || source_latency <= MAX_SOURCE_LATENCY {
             return self;
         }
-        let (source_ms, target_ms) = (MAX_SOURCE_LATENCY.as_millis(), TIME_LIMIT.as_millis());
+        let source_ms = MAX_SOURCE_LATENCY.as_millis();
+        let target_ms = TIME_LIMIT.as_millis();
         Self::Untried(format!(
             "the query took more than {source_ms} ms in the source, and was stopped after {target_ms} ms in the target"
         ))
@@ -145,7 +146,8 @@ impl Connection {
     /// Executes those of `wanted` that follow its own SET statements, and returns the ones that the server refuses. As in
     /// the application's session, their variables keep their values.
     pub(crate) async fn restore(&mut self, wanted: &[Trial]) -> Result<Vec<(Trial, ErrorPacket)>, Broken> {
-        let (missing, mut refused) = (wanted.get(self.sets.len()..).unwrap_or_default(), Vec::new());
+        let missing = wanted.get(self.sets.len()..).unwrap_or_default();
+        let mut refused = Vec::new();
         for set in missing {
             let error = self.send(Command::Execute(set.sql())).await?.err();
             if let Some(error) = &error {

@@ -87,7 +87,8 @@ impl Run {
         side: Side,
     ) -> io::Result<Self> {
         // The slots of the intake limit both queues.
-        let ((queue, inputs), (job_tx, job_rx)) = (mpsc::channel(), unbounded_channel());
+        let (queue, inputs) = mpsc::channel();
+        let (job_tx, job_rx) = unbounded_channel();
         analysis::start(rules, inputs, job_tx)?;
         let shared = Arc::new(Shared {
             tap: tap.clone(),
@@ -125,7 +126,8 @@ impl Run {
     pub(crate) fn result(&self) -> MirrorResult {
         let Shared { intake, tally, stop, interruption, .. } = &*self.shared;
         let tally = tally.lock();
-        let (ended, unsampled) = (stop.is_cancelled(), intake.n_unsampled.load(Relaxed));
+        let ended = stop.is_cancelled();
+        let unsampled = intake.n_unsampled.load(Relaxed);
         let n_statements = intake.n_statements.load(Relaxed);
         // What was still queued at the end counts as dropped.
         let n_missing = n_statements.saturating_sub(unsampled + tally.n_statements());
@@ -145,7 +147,8 @@ impl Run {
 
 impl Shared {
     async fn drive(self: Arc<Self>, jobs: UnboundedReceiver<Job>) {
-        let (pool, jobs) = (self.pool(self.side.other(), self.stop.clone()), tokio::sync::Mutex::new(jobs));
+        let pool = self.pool(self.side.other(), self.stop.clone());
+        let jobs = tokio::sync::Mutex::new(jobs);
         let mut executors = Vec::new();
         for _ in 0..N_EXECUTORS {
             executors.push(Box::pin(self.execute_jobs(&pool, &jobs)));

@@ -65,7 +65,8 @@ impl State {
 
     pub(crate) fn setup(&self, rules: &mut Rules) -> Arc<Setup> {
         let decide = || {
-            let (mut settings, mut sets) = (Settings::default(), Vec::new());
+            let mut settings = Settings::default();
+            let mut sets = Vec::new();
             for (_, text) in &self.journal.sets {
                 if let Decision::Send(trial) = rules.decide(&self.adapt(text), "", &settings)
                     && matches!(trial.method(), Method::Set | Method::Role)

@@ -154,7 +154,8 @@ impl Entry {
     }
 
     fn error(&mut self, trial: &Trial, setup: &Setup, error: &ErrorPacket) -> &mut MirrorError {
-        let (errors, number) = (&mut self.message.errors, u32::from(error.code));
+        let errors = &mut self.message.errors;
+        let number = u32::from(error.code);
         let idx = errors.iter().position(|known| known.number == number).unwrap_or(errors.len());
         if idx == errors.len() {
             let message = if trial.digest().has_secrets {
@@ -182,7 +183,8 @@ fn excerpt(text: &str) -> String {
     if n_chars <= 2 * EXCERPT_CHARS {
         return text.to_owned();
     }
-    let (head, tail) = (text.chars().take(EXCERPT_CHARS), text.chars().skip(n_chars - EXCERPT_CHARS));
+    let head = text.chars().take(EXCERPT_CHARS);
+    let tail = text.chars().skip(n_chars - EXCERPT_CHARS);
     head.chain(" … ".chars()).chain(tail).collect()
 }
 

@@ -115,7 +115,10 @@ impl Diagnostics {
     }
 
     fn substitute_values(&self, text: &[u8], tokens: &[Token]) -> Vec<u8> {
-        let (mut out, mut offset, mut depth, mut is_select_list) = (Vec::new(), 0, 0, false);
+        let mut out = Vec::new();
+        let mut offset = 0;
+        let mut depth = 0;
+        let mut is_select_list = false;
         for (before_idx, before) in tokens.iter().enumerate() {
             depth += i32::from(before.is("(")) - i32::from(before.is(")"));
             if depth == 0 {

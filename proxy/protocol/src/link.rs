@@ -154,7 +154,8 @@ impl Reply {
         const MAX_VALUES: usize = 200_000;
         let mut stream = Fields(&self.bytes);
         let mut packets = std::iter::from_fn(|| {
-            let (size_bytes, _sequence) = (stream.integer(3)?, stream.integer(1)?);
+            let size_bytes = stream.integer(3)?;
+            let _sequence = stream.integer(1)?;
             stream.bytes(size_bytes as usize).map(Fields)
         });
         let mut columns = Vec::new();

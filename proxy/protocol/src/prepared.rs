@@ -149,12 +149,14 @@ impl Statement {
     fn types_field(&self, head: &[u8]) -> Option<TypesField> {
         let n_parameters = Some(self.definition.n_parameters).filter(|n_parameters| *n_parameters > 0)?;
         if *head.first()? == code::BULK_EXECUTE {
-            let (flag_idx, offset) = (BULK_FLAGS_IDX, BULK_TYPES_OFFSET);
+            let flag_idx = BULK_FLAGS_IDX;
+            let offset = BULK_TYPES_OFFSET;
             let field = TypesField { n_values: n_parameters, flag_idx, flag: BULK_HAS_TYPES, offset };
             return (head.len() >= offset).then_some(field);
         }
         let (n_values, mut fields) = self.definition.values(head)?;
-        let (_nulls, _flag) = (fields.bytes(n_values.div_ceil(8))?, fields.bytes(1)?);
+        let _nulls = fields.bytes(n_values.div_ceil(8))?;
+        let _flag = fields.bytes(1)?;
         let offset = head.len() - fields.0.len();
         Some(TypesField { n_values, flag_idx: offset - 1, flag: 1, offset })
     }
@@ -168,7 +170,8 @@ impl Statement {
         let has_types = fields.integer(1).unwrap_or(0) != 0;
         let types = if has_types { read_types(&mut fields, n_values, *has_attributes)? } else { &self.types[..] };
         let mut values = read_values(&mut fields, *n_parameters, nulls, types, *has_attributes)?.into_iter();
-        let (mut rendered, mut offset) = (Vec::new(), 0);
+        let mut rendered = Vec::new();
+        let mut offset = 0;
         for marker in sql::tokens(text, *escapes).iter().filter(|token| token.is("?")) {
             rendered.extend([&text[offset..marker.span.start], values.next()?.as_bytes()].concat());
             offset = marker.span.end;
@@ -190,9 +193,11 @@ struct TypesField {
 /// The length of the attributes with which the `body` of a `COM_QUERY` begins. `None` if they end too early.
 pub(crate) fn attribute_bytes(body: &[u8]) -> Option<usize> {
     let mut fields = Fields(body);
-    let (n_values, _n_sets) = (usize::try_from(fields.length()?).ok()?, fields.length()?);
+    let n_values = usize::try_from(fields.length()?).ok()?;
+    let _n_sets = fields.length()?;
     if n_values > 0 {
-        let (nulls, _has_types) = (fields.bytes(n_values.div_ceil(8))?, fields.bytes(1)?);
+        let nulls = fields.bytes(n_values.div_ceil(8))?;
+        let _has_types = fields.bytes(1)?;
         let types = read_types(&mut fields, n_values, true)?;
         read_values(&mut fields, n_values, nulls, types, true)?;
     }
@@ -219,7 +224,8 @@ fn read_values(
     types: &[u8],
     has_names: bool,
 ) -> Option<Vec<String>> {
-    let (mut types, mut values) = (Fields(types), Vec::new());
+    let mut types = Fields(types);
+    let mut values = Vec::new();
     for value_idx in 0..n_values {
         let &[column_type, flags] = read_types(&mut types, 1, has_names)?.first_chunk::<2>()?;
         let is_null = nulls.get(value_idx / 8)? >> (value_idx % 8) & 1 != 0;
@@ -232,7 +238,8 @@ fn read_values(
 fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Option<String> {
     use mysql_common::constants::ColumnType as Type;
     let mut integer = |n_bytes: usize| {
-        let (value, n_unused_bits) = (fields.integer(n_bytes)?, 64 - 8 * n_bytes);
+        let value = fields.integer(n_bytes)?;
+        let n_unused_bits = 64 - 8 * n_bytes;
         Some(if is_unsigned {
             value.to_string()
         } else {

@@ -245,7 +245,8 @@ impl SessionTracker {
     /// The last command, if it was a statement or a reset and has succeeded.
     pub fn last_statement(&self) -> Option<Executed<'_>> {
         let Command { code, effects, response, .. } = &self.command;
-        let (is_prepared, is_reset) = (*code == code::EXECUTE, *code == code::RESET_CONNECTION);
+        let is_prepared = *code == code::EXECUTE;
+        let is_reset = *code == code::RESET_CONNECTION;
         let has_succeeded = self.is_idle() && response.outcome.error.is_none();
         (has_succeeded && (is_prepared || is_reset || *code == code::QUERY)).then_some(Executed {
             session: self,

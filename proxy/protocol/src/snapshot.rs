@@ -74,7 +74,8 @@ pub(crate) async fn variables(
     all: &Footprint,
     own: &mut Footprint,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let (mut names, mut groups) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut groups = Vec::new();
     for trace in &all.0 {
         if let Trace::Variable(name) = trace
             && !ALWAYS_READ.contains(&name.as_str())
@@ -108,7 +109,8 @@ pub(crate) async fn user_variables(
     client: &mut Client<'_, impl Link>,
     footprint: &Footprint,
 ) -> Result<BTreeMap<Vec<u8>, String>, Error> {
-    let (mut names, mut groups) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut groups = Vec::new();
     for trace in &footprint.0 {
         if let Trace::UserVariable(name) = trace {
             names.push(name);

@@ -99,7 +99,8 @@ impl Standby {
         self.prepare(client, state).await?;
         self.apply(client, &state.settings, state).await?;
         if state.settings.database.is_none() && self.settings.database.is_some() {
-            let (object, cause) = ("to leave the default database".to_owned(), "the session has dropped it".to_owned());
+            let object = "to leave the default database".to_owned();
+            let cause = "the session has dropped it".to_owned();
             return Err(Pin::Refused { object, cause }.into());
         }
         let changed = changes(&self.user_variables, &state.user_variables, "NULL");

@@ -34,7 +34,8 @@ fn run(session: &mut SessionTracker, payload: &[u8]) -> Vec<u8> {
 
 /// The server's id is 9, the client's 1.
 fn prepared(text: &str) -> SessionTracker {
-    let (mut session, n_parameters) = (session(), text.matches('?').count());
+    let mut session = session();
+    let n_parameters = text.matches('?').count();
     send(&mut session, &frame(&[b"\x16", text.as_bytes()].concat(), 0));
     let mut reply =
         [frame(&[0, 9, 0, 0, 0, 0, 0, n_parameters as u8, 0], 1), frame(b"\x03def", 2).repeat(n_parameters)].concat();
@@ -49,8 +50,10 @@ fn execute(id: u8, parameters: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_pipelined_command_waits_for_the_response() {
-    let (mut session, ping) = (session(), frame(b"\x0e", 0));
-    let (both, mut output) = (ping.repeat(2), Vec::new());
+    let mut session = session();
+    let ping = frame(b"\x0e", 0);
+    let both = ping.repeat(2);
+    let mut output = Vec::new();
     let mut input = &both[..];
     for _ in 0..2 {
         session.on_client(&mut input, &mut output, &|id| id).unwrap();
@@ -93,7 +96,8 @@ fn the_intent_of_a_waiting_command_is_guessed() {
         session.on_login(status);
         session.intent(&[frame(payload, 0), frame(b"\x03BEGIN", 0)].concat())
     };
-    let (autocommit, insert) = (2, b"\x03INSERT INTO t VALUES (1)");
+    let autocommit = 2;
+    let insert = b"\x03INSERT INTO t VALUES (1)";
     assert_eq!([intent(autocommit, insert), intent(0, b"\x0e")], [Intent::Statement; 2]);
     assert_eq!(intent(0, insert), Intent::Transaction);
     for payload in [&b"\x03start transaction"[..], b"\x03XA START 'a'", b"\x03DO GET_LOCK('job', 0)"] {

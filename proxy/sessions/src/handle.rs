@@ -91,7 +91,8 @@ impl Handle {
         let round = self.0.order(|registry| registry.hold = Some(hold));
         let max_silence = Duration::from_millis(hold.policy.max_hold_ms / 2).min(STALE_LOGIN);
         let max_xa_age = Duration::from_millis(hold.policy.max_hold_ms) * 3 / 4;
-        let (shared, attempt) = (self.0.clone(), Attempt { round, started: Instant::now(), max_silence, max_xa_age });
+        let shared = self.0.clone();
+        let attempt = Attempt { round, started: Instant::now(), max_silence, max_xa_age };
         async move { attempt.complete(&shared, hold).await }
     }
 
@@ -125,7 +126,8 @@ impl Handle {
     }
 
     pub fn counters(&self) -> Counters {
-        let (registry, n_commands) = (self.0.lock(), self.0.n_commands.load(Ordering::Relaxed));
+        let registry = self.0.lock();
+        let n_commands = self.0.n_commands.load(Ordering::Relaxed);
         Counters { n_sessions: registry.entries.len() as u64, n_commands, ..registry.counters }
     }
 }
@@ -144,7 +146,8 @@ struct Attempt {
 
 impl Attempt {
     async fn complete(self, shared: &Shared, hold: Hold) -> Result<Held, Vec<Report>> {
-        let (policy, mut relief) = (hold.policy, Relief::new(hold, self.started));
+        let policy = hold.policy;
+        let mut relief = Relief::new(hold, self.started);
         let limit = Duration::from_millis(policy.max_hold_ms);
         let mut closed = Vec::new();
         // A running statement is closed last: it may only be waiting for a lock of an idle session.

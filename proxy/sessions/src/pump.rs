@@ -164,7 +164,8 @@ impl<'a> Pump<'a> {
                 self.server.send(&command).await?;
             }
             Ok(Step::ChangeUser(payload)) => {
-                let (client, server) = (&mut self.client.stream, &mut self.server.stream);
+                let client = &mut self.client.stream;
+                let server = &mut self.server.stream;
                 let authenticator = &self.registration.shared.options.authenticator;
                 match authenticator.change_user(client, server, &mut self.identity, &payload).await {
                     Ok(status) => {

@@ -54,7 +54,8 @@ impl Registration {
         let mut registry = shared.lock();
         let side =
             registry.side.filter(|_| registry.hold.is_none() || registry.admitting_round == Some(registry.round))?;
-        let (key, signal) = (registry.next_key, Arc::<Signal>::default());
+        let key = registry.next_key;
+        let signal = Arc::<Signal>::default();
         let report = Report {
             user: String::new(),
             address,
@@ -67,7 +68,8 @@ impl Registration {
             is_locked: false,
             loses_tls: false,
         };
-        let (stage, since) = (Stage::Login, Instant::now());
+        let stage = Stage::Login;
+        let since = Instant::now();
         registry.entries.insert(
             key,
             Entry {

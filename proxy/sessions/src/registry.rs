@@ -110,7 +110,8 @@ pub(crate) struct Signal {
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let (n_commands, orders, progress, registry) = Default::default();
-        let (standby_logins, surveys) = (Semaphore::new(MAX_STANDBY_LOGINS), Semaphore::new(1));
+        let standby_logins = Semaphore::new(MAX_STANDBY_LOGINS);
+        let surveys = Semaphore::new(1);
         Self { options, standby_logins, surveys, n_commands, orders, progress, registry }
     }
 

@@ -120,7 +120,8 @@ mod tests {
     /// Returns whether all outer transactions end within a hold. Half of the workers are in one when it begins. As in
     /// the worst pool, every command gets a connection that the hold has not seen before.
     fn settles(n_workers: u64, inner: Intent, policy: Policy) -> bool {
-        let (started, mut next_key) = (Instant::now(), 1_000);
+        let started = Instant::now();
+        let mut next_key = 1_000;
         let mut waiter = |intent, since| {
             next_key += 1;
             Waiter { key: next_key, intent, since }
@@ -141,7 +142,8 @@ mod tests {
                 return true;
             }
             let now = started + Duration::from_millis(elapsed_ms);
-            let (passes, later) = (relief.decide(&situation, now).passes, now + Duration::from_millis(1));
+            let passes = relief.decide(&situation, now).passes;
+            let later = now + Duration::from_millis(1);
             for worker in workers.iter_mut().filter(|worker| passes.contains(&worker.waiter.key)) {
                 worker.outer = worker.outer.is_none().then_some((worker.waiter.key, later));
                 worker.waiter = waiter(worker.outer.map_or(Intent::Transaction, |_| inner), later);

@@ -106,7 +106,8 @@ async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, 
         let _ = socket.write_all(&error_packet(0, "no dm-master has confirmed which server is active")).await;
         return;
     };
-    let (options, announce) = (&shared.options, |id| registration.announce(id, side));
+    let options = &shared.options;
+    let announce = |id| registration.announce(id, side);
     let on_response = || registration.publish(|entry| entry.silent_since = None);
     let mut session = match options.authenticator.accept(socket, options.server(side), announce, on_response).await {
         Ok((client, server, identity)) => Session::new(&registration, Pump::new(&registration, side, client, server, identity)),

@@ -147,7 +147,8 @@ impl<'a> Session<'a> {
 
     /// Returns at the next order, with the session's state if it is held.
     async fn hold(&mut self, round: &Round, hold: Hold) -> Result<Option<Snapshot>> {
-        let (registration, mut since) = (self.registration, self.pump.active_at);
+        let registration = self.registration;
+        let mut since = self.pump.active_at;
         while !registration.has_order() {
             match self.pump.capture(&round.programs, hold.policy).await? {
                 Err(pin) => self.publish(round.number, Stage::Pinned(pin), since),

@@ -171,7 +171,8 @@ async fn trial(
         let turn = abandoned.run_until_cancelled(shared.standby_logins.acquire()).await;
         let _turn = turn.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))?;
         let login = shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
-        let (socket, state) = (Socket::new(login.stream), dm_proxy_protocol::Standby::new(Dialect::of(&login.version)));
+        let socket = Socket::new(login.stream);
+        let state = dm_proxy_protocol::Standby::new(Dialect::of(&login.version));
         slot.insert(Box::new(StandbyConnection {
             socket,
             id: login.id,

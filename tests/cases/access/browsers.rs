@@ -34,7 +34,8 @@ async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()
 
 #[tokio::test]
 async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
-    let (folder, master_args) = (tempfile::tempdir()?, vec!["--allowed-hosts=dm.example".to_owned()]);
+    let folder = tempfile::tempdir()?;
+    let master_args = vec!["--allowed-hosts=dm.example".to_owned()];
     let cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() })
             .await?;

@@ -24,7 +24,8 @@ pub(crate) fn sign(authority: &Authority, name: &str) -> Result<(Vec<String>, Tl
 async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let ca = Authority::create(folder.path(), "ca")?;
-    let ((worker_args, worker), (_, prometheus)) = (sign(&ca, "dm-worker")?, sign(&ca, "prometheus")?);
+    let (worker_args, worker) = sign(&ca, "dm-worker")?;
+    let (_, prometheus) = sign(&ca, "prometheus")?;
     let options = Options {
         n_masters: 1,
         n_workers: 1,
@@ -33,7 +34,8 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         ..Options::default()
     };
     let mut cluster = Cluster::start(folder.path(), options).await?;
-    let (addr, admin) = (cluster.master_addr("master1")?, cluster.dmctl().with_flags(sign(&ca, "ada")?.0));
+    let addr = cluster.master_addr("master1")?;
+    let admin = cluster.dmctl().with_flags(sign(&ca, "ada")?.0);
     assert_eq!(call(&addr, Some(&prometheus), "pb.Master/ListConfigs", &[]).await?, Code::Ok);
     has(output(&admin, "access grant dm-worker --role admin").await?, "61044");
     wait::until("the first rule", LIMIT, || async {
@@ -74,7 +76,8 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
 
 #[tokio::test]
 async fn the_web_port_needs_a_token_and_no_certificate() -> Result<()> {
-    let (folder, web) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
+    let folder = tempfile::tempdir()?;
+    let web = format!("127.0.0.1:{}", free_port()?);
     let ca = Authority::create(folder.path(), "ca")?;
     let master_args = [sign(&ca, "dm-master")?.0, vec![format!("--web-addr={web}")]].concat();
     let cluster =

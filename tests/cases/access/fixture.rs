@@ -76,7 +76,8 @@ pub(crate) async fn call(
     headers: &[(&'static str, &str)],
 ) -> Result<Code> {
     let dialer = Dialer::new(ChannelLimits { connect: LIMIT, keepalive: LIMIT }, tls.cloned());
-    let (mut client, mut request) = (Grpc::new(dialer.connect(addr).await?), Request::new(()));
+    let mut client = Grpc::new(dialer.connect(addr).await?);
+    let mut request = Request::new(());
     for (name, value) in headers {
         request.metadata_mut().insert(*name, value.parse()?);
     }

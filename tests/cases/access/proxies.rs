@@ -101,7 +101,8 @@ async fn every_method_is_denied(
     tls: Option<&Tls>,
     headers: &[(&'static str, &str)],
 ) -> Result<()> {
-    let (pool, mut n_methods) = (DescriptorPool::decode(dm_proto::DESCRIPTORS)?, 0);
+    let pool = DescriptorPool::decode(dm_proto::DESCRIPTORS)?;
+    let mut n_methods = 0;
     for service in pool.services() {
         let addr = match service.full_name() {
             "dm.raft.RaftPeer" => peer,
@@ -153,9 +154,12 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
     let run = shop.migrate("mysql://mover:s3cret@SRC/shop mysql://mover:s3cret@DST")?.prints("dm-proxy --").await?;
     let file = shop.folder().join("dm/migrate/shop/proxy-token");
     assert_eq!(fs::metadata(&file)?.permissions().mode() & 0o777, 0o600);
-    let (token, ports, owner) = (fs::read_to_string(&file)?.trim().to_owned(), addresses(&shop)?, shop.dmctl());
+    let token = fs::read_to_string(&file)?.trim().to_owned();
+    let ports = addresses(&shop)?;
+    let owner = shop.dmctl();
     assert!(!run.output().contains(&token));
-    let (master, bearer) = (ports[0].as_str(), format!("Bearer {token}"));
+    let master = ports[0].as_str();
+    let bearer = format!("Bearer {token}");
     let attach = |task| Thief::attach(master, None, Bearer::new(&token), task);
 
     has(attach("crm").await?.rejection().await?, "61039");
@@ -190,10 +194,12 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
 async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_no_proxy() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let ca = Authority::create(folder.path(), "ca")?;
-    let (master_args, (worker_args, worker)) = (sign(&ca, "dm-master")?.0, sign(&ca, "dm-worker")?);
+    let master_args = sign(&ca, "dm-master")?.0;
+    let (worker_args, worker) = sign(&ca, "dm-worker")?;
     let options = Options { n_masters: 1, n_workers: 1, master_args, worker_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
-    let (admin, web) = (cluster.dmctl().with_flags(sign(&ca, "ada")?.0), sign(&ca, "web")?.1);
+    let admin = cluster.dmctl().with_flags(sign(&ca, "ada")?.0);
+    let web = sign(&ca, "web")?.1;
     let grant = || async { admin.ok(&words("access grant web --role proxy --task shop")).await.map(Some) };
     wait::until("the proxy's rule", LIMIT, grant).await?;
     has(output(&admin, "access grant dm-worker --role proxy --task shop").await?, "61044");

@@ -9,13 +9,15 @@ use crate::access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, h
 
 #[tokio::test]
 async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> Result<()> {
-    let (folder, env) = (tempfile::tempdir()?, vec![("DM_CLUSTER_TOKEN".to_owned(), "c".repeat(32))]);
+    let folder = tempfile::tempdir()?;
+    let env = vec![("DM_CLUSTER_TOKEN".to_owned(), "c".repeat(32))];
     let options =
         Options { n_masters: 2, n_workers: 1, master_env: env.clone(), worker_env: env, ..Options::default() };
     let mut cluster = Cluster::start(folder.path(), options).await?;
     let leader = cluster.wait_leader(LIMIT).await?;
     let follower = cluster.master_names().into_iter().find(|name| *name != leader).context("find the follower")?;
-    let (addr, anonymous) = (cluster.master_addr(&leader)?, cluster.dmctl().at(cluster.master_addr(&follower)?));
+    let addr = cluster.master_addr(&leader)?;
+    let anonymous = cluster.dmctl().at(cluster.master_addr(&follower)?);
     let admin = with_token(&anonymous, folder.path(), &create_token(&anonymous, "ada", "admin").await?)?;
     let viewer = with_token(&anonymous, folder.path(), &create_token(&admin, "vi", "viewer").await?)?;
     let operator = with_token(&anonymous, folder.path(), &create_token(&admin, "op", "operator").await?)?;
@@ -62,7 +64,8 @@ async fn a_lost_admin_token_is_replaced_after_a_restart() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 0, ..Options::default() }).await?;
-    let (anonymous, rescue) = (cluster.dmctl(), "r".repeat(32));
+    let anonymous = cluster.dmctl();
+    let rescue = "r".repeat(32);
     create_token(&anonymous, "lost", "admin").await?;
     cluster.process("master1")?.kill()?;
     cluster.master_env(vec![("DM_ADMIN_TOKEN".to_owned(), rescue.clone())]);

@@ -111,7 +111,8 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
 
 /// The pause command of a dmctl does not end.
 async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
-    let (page, dmctl) = (&it.page, it.cluster.dmctl());
+    let page = &it.page;
+    let dmctl = it.cluster.dmctl();
     let flags = "cutover billing --max-downtime 2m --command-timeout 2m --resume-command true";
     let words: Vec<&str> = flags.split(' ').chain(["--pause-command", "sleep 120"]).collect();
     let abort = async {
@@ -159,7 +160,8 @@ async fn cut_over(it: &Fixture) -> Result<()> {
 }
 
 async fn go_back(it: &Fixture) -> Result<()> {
-    let (page, source) = (&it.page, &it.sources[0]);
+    let page = &it.page;
+    let source = &it.sources[0];
     it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
     page.follow("[data-migration=billing] a").await?;
     page.follow("[data-action=rollback]").await?;

@@ -32,7 +32,8 @@ impl Page {
     pub(crate) async fn start(master_addr: &str) -> Result<Self> {
         let axe = Command::new("sh").args(["-c", include_str!("axe.sh")]).output().await?;
         ensure!(axe.status.success(), "cannot get axe-core: {}", String::from_utf8_lossy(&axe.stderr));
-        let (chromium, origin) = (Mutex::new(Chromium::start().await?), format!("http://{master_addr}/"));
+        let chromium = Mutex::new(Chromium::start().await?);
+        let origin = format!("http://{master_addr}/");
         let page = Self { chromium, origin, axe: String::from_utf8(axe.stdout)?, has_scripts: Cell::new(true) };
         page.emulate(LOOKS[1]).await?;
         Ok(page)

@@ -72,7 +72,8 @@ async fn logs_need_the_operator_role_over_tls() -> Result<()> {
     let tls_args: Vec<_> = files.iter().map(|(flag, path)| format!("--ssl-{flag}={}", path.display())).collect();
     let options = Options { n_masters: 1, n_workers: 1, tls_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
-    let (dmctl, mut flags) = (cluster.dmctl(), Vec::new());
+    let dmctl = cluster.dmctl();
+    let mut flags = Vec::new();
     for role in ["admin", "operator", "viewer"] {
         let answer = dmctl.ok(&[vec!["access", "create-token", role, "--role", role], flags].concat()).await?;
         fs::write(folder.path().join(role), answer["token"].as_str().unwrap_or_default())?;

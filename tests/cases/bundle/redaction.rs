@@ -48,7 +48,8 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
     }
     ensure!(!cluster.log_lines_with("PLANTED").is_empty(), "the logs have nothing to redact");
 
-    let (master, worker) = (cluster.process("master1")?.log.clone(), cluster.process("worker1")?.log.clone());
+    let master = cluster.process("master1")?.log.clone();
+    let worker = cluster.process("worker1")?.log.clone();
     let flags = ["--log-file", &master.to_string_lossy(), &worker.to_string_lossy()];
     let bundle = Unpacked::create(&cluster.dmctl(), &flags).await?;
     let all = bundle.read("*")?;
@@ -87,7 +88,8 @@ async fn create_account(server: &Server) -> Result<String> {
 }
 
 async fn start_tasks(cluster: &Cluster, source: &Server, target: &Server) -> Result<()> {
-    let (from, to) = (create_account(source).await?, create_account(target).await?);
+    let from = create_account(source).await?;
+    let to = create_account(target).await?;
     fs::write(cluster.folder().join("source.yaml"), config_text::source("one", &from, true))?;
     submit(cluster, &["operate-source", "create", "source.yaml"]).await?;
     for name in TASKS {

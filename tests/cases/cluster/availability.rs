@@ -416,7 +416,8 @@ async fn a_rolling_restart_fails_no_command() -> Result<()> {
     let bench = &mut start(Options::default()).await?;
     bench.make_rows("spare", 1).await?;
     let file = bench.file("task-spare.yaml", &bench.task("spare", "all", &["ha"], "spare"))?;
-    let (dmctl, is_over) = (bench.dmctl(), Arc::new(AtomicBool::new(false)));
+    let dmctl = bench.dmctl();
+    let is_over = Arc::new(AtomicBool::new(false));
     let operator = tokio::spawn({
         let is_over = Arc::clone(&is_over);
         async move {

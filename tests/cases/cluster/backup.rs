@@ -111,7 +111,8 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     bench.wait_stage("fresh", "Running", "Sync").await?;
     load.go_on(200).await?;
     bench.add_rows("halted", 100, 5).await?;
-    let (old_worker, old_epoch) = (bench.worker_of("src").await?, drill.epoch().await?);
+    let old_worker = bench.worker_of("src").await?;
+    let old_epoch = drill.epoch().await?;
     let names = drill.bench.cluster.master_names();
     drill.kill_and_wipe(&names)?;
     let lost = Instant::now();

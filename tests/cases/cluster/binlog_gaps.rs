@@ -31,7 +31,8 @@ async fn change_primary(replica: &Server, options: &str) -> Result<()> {
 }
 
 async fn follow(replica: &Server, primary: &Server) -> Result<()> {
-    let (port, end) = (primary.port(), end_of_log(primary).await?.position);
+    let port = primary.port();
+    let end = end_of_log(primary).await?.position;
     let options = format!(
         "MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='dm', MASTER_PASSWORD='dm', \
          MASTER_LOG_FILE='{}', MASTER_LOG_POS={}",

@@ -500,7 +500,8 @@ async fn one_operation_on_a_task_at_a_time() -> Result<()> {
     let file = bench.file("latch-task.yaml", &bench.task("latch", "all", &["latch"], "latch"))?;
     bench.target.freeze()?;
     let first = {
-        let (dmctl, file) = (dmctl.clone(), file.clone());
+        let dmctl = dmctl.clone();
+        let file = file.clone();
         tokio::spawn(async move {
             // The second command holds the latch for a moment, too, and may come first.
             wait::until("the first to be accepted", 2 * SOON, || async {

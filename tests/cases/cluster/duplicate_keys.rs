@@ -74,7 +74,8 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         bench.wait_stage(db, "Running", "Sync").await?;
         bench.dmctl().ok(&["stop-task", db]).await?;
         start_task(&bench, db, setting).await?;
-        let (status, table) = (bench.wait_stage(db, "Running", "Sync").await?, format!("`{db}`.`s2`"));
+        let status = bench.wait_stage(db, "Running", "Sync").await?;
+        let table = format!("`{db}`.`s2`");
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
         says(&cutover(&bench, db).await?, &[&format!("duplicate keys: 2 of {table}")])?;
         ensure!(bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await? == kept);

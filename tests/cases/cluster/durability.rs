@@ -81,7 +81,8 @@ async fn kills(bench: &mut Bench, n_each: u64) -> Result<()> {
     let mut writes = Writes::start(bench, 0);
     let begun = Instant::now();
     let mut left: BTreeMap<String, u64> = bench.cluster.master_names().into_iter().map(|name| (name, n_each)).collect();
-    let (mut kill, mut n_leaders) = (0, 0);
+    let mut kill = 0;
+    let mut n_leaders = 0;
     while left.values().any(|left| *left > 0) {
         let leader = bench.cluster.wait_leader(SOON).await?;
         // kills leaders and followers in turn, as long as both are left

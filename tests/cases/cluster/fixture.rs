@@ -127,7 +127,8 @@ impl Bench {
     /// Proves from the binlogs of both servers that each change took effect once, in order. The task must have the mode
     /// `all` and have caught up.
     pub(crate) async fn prove(&self, task: &str, source: &str, schema: &str) -> Result<()> {
-        let (text, source) = (self.task(task, "all", &[source], schema), self.source_text(source));
+        let text = self.task(task, "all", &[source], schema);
+        let source = self.source_text(source);
         let verdict = binlog_text::prove(&text, [(source.as_str(), &self.source)], &self.target, Tail::Settled).await?;
         ensure!(verdict.is_proven(), "{verdict}");
         println!("{verdict}");

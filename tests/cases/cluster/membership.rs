@@ -28,7 +28,8 @@ async fn start() -> Result<Bench> {
 
 /// Three voters, of which two have joined.
 async fn start_three() -> Result<(Bench, Seen)> {
-    let (mut bench, mut seen) = (start().await?, Seen::default());
+    let mut bench = start().await?;
+    let mut seen = Seen::default();
     let names = ["master1", "master2", "master3"];
     for n_members in [2, 3] {
         bench.cluster.join_master(names[n_members - 1])?;

@@ -223,7 +223,8 @@ async fn a_skip_given_before() -> Result<()> {
         let events = events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains(word));
         events.map(|event| format!("{}:{}", event[0], event[1])).collect()
     };
-    let (truncates, comments) = (starts("TRUNCATE TABLE ahead.t"), starts("COMMENT 'new'"));
+    let truncates = starts("TRUNCATE TABLE ahead.t");
+    let comments = starts("COMMENT 'new'");
     ensure!(truncates.len() == 2 && comments.len() == 1, "{events:?}");
     // The last transaction has only rows, and no event is one byte long.
     for event in events.chunks(6).rev().take(5) {

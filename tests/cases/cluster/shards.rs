@@ -20,7 +20,8 @@ struct Merge(Bench);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
-    let (bench, file) = (&merge.0, merge.task_file(&["odd"])?);
+    let bench = &merge.0;
+    let file = merge.task_file(&["odd"])?;
     let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
     for (one, other, told) in [
         ("(id INT PRIMARY KEY, v INT)", "(id INT PRIMARY KEY, v DATE)", "cannot be merged"),
@@ -205,7 +206,8 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_adds_tables() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
-    let (dmctl, file) = (merge.0.dmctl(), merge.task_file(&["late"])?);
+    let dmctl = merge.0.dmctl();
+    let file = merge.task_file(&["late"])?;
     let told = wait::until("the leader to know that the copy is over", SOON, || async {
         dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await.map(Some)
     });
@@ -286,7 +288,8 @@ impl Merge {
 
     /// The task takes in [`TABLES`], `more`, the parts and the schema `own`.
     fn task_file(&self, more: &[&str]) -> Result<String> {
-        let (port, tables) = (self.0.target.port(), [&TABLES[..], more, &["part."]].concat().join("|"));
+        let port = self.0.target.port();
+        let tables = [&TABLES[..], more, &["part."]].concat().join("|");
         let instances = SOURCES
             .map(|id| format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m, part], syncer-thread: 2}}"));
         let lists = [("s1", ", {db-name: own, tbl-name: '*'}"), ("s2", "")]
@@ -368,7 +371,8 @@ impl Merge {
             Ok(Some(()))
         });
         let Err(error) = waited.await else { return Ok(()) };
-        let (status, locks) = (self.dmctl("query-status merge").await?, self.dmctl("shard-ddl-lock").await?);
+        let status = self.dmctl("query-status merge").await?;
+        let locks = self.dmctl("shard-ddl-lock").await?;
         Err(error.context(format!("{status}\n{locks}\n{}", self.0.cluster.log_tails())))
     }
 

@@ -108,7 +108,8 @@ async fn masters_of_two_clusters() -> Result<()> {
     let env = &start().await?;
     let folder = env.folder.path().join("stranger");
     fs::create_dir_all(&folder)?;
-    let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
+    let client = dm_tests::process::free_port()?;
+    let peer = dm_tests::process::free_port()?;
     let ours = env.cluster.peer_addr("master1")?;
     let initial = format!("stranger=http://127.0.0.1:{peer},master1=http://{ours}");
     let args = master_args("stranger", client, peer, &folder.join("data"), &initial);
@@ -157,7 +158,8 @@ async fn a_wiped_store() -> Result<()> {
     wait_alive(env, 2).await?;
     let folder = env.folder.path().join("joined");
     fs::create_dir_all(&folder)?;
-    let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
+    let client = dm_tests::process::free_port()?;
+    let peer = dm_tests::process::free_port()?;
     let mut args = master_args(&name, client, peer, &folder.join("data"), "");
     args.pop();
     let others: Vec<String> = env.cluster.master_addrs();
@@ -185,7 +187,8 @@ async fn a_damaged_store() -> Result<()> {
     let env = &mut start().await?;
     let folder = env.folder.path().join("damaged");
     fs::create_dir_all(&folder)?;
-    let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
+    let client = dm_tests::process::free_port()?;
+    let peer = dm_tests::process::free_port()?;
     let data = folder.join("data");
     let args = |data: &Path| master_args("alone", client, peer, data, &format!("alone=http://127.0.0.1:{peer}"));
     let url = format!("http://127.0.0.1:{client}");
@@ -206,7 +209,8 @@ async fn a_damaged_store() -> Result<()> {
         if bytes.is_empty() {
             continue;
         }
-        let (from, until) = (bytes.len() / 2, (bytes.len() / 2 + 64).min(bytes.len()));
+        let from = bytes.len() / 2;
+        let until = (bytes.len() / 2 + 64).min(bytes.len());
         bytes[from..until].iter_mut().for_each(|byte| *byte ^= 0xa5);
         // uses a copy, because a successful start creates new files
         let env = folder.join(at.to_string());
@@ -276,7 +280,8 @@ async fn a_store_that_another_process_holds() -> Result<()> {
     let holder = env.cluster.wait_leader(SOON).await?;
     let folder = env.folder.path().join("held");
     fs::create_dir_all(&folder)?;
-    let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
+    let client = dm_tests::process::free_port()?;
+    let peer = dm_tests::process::free_port()?;
     let data = env.folder.path().join(format!("{holder}.data"));
     let args = master_args(&holder, client, peer, &data, &format!("{holder}=http://127.0.0.1:{peer}"));
     let mut second = Process::start(&folder, "second", "dm-master", &args, &[])?;
@@ -292,7 +297,8 @@ async fn a_full_mounted_disk() -> Result<()> {
     fs::create_dir_all(&folder)?;
     let mount = SmallDisk::mount(&folder.join("disk"), 512)?;
     let data = mount.path().join("data");
-    let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
+    let client = dm_tests::process::free_port()?;
+    let peer = dm_tests::process::free_port()?;
     let args = master_args("alone", client, peer, &data, &format!("alone=http://127.0.0.1:{peer}"));
     let dmctl = env.cluster.dmctl().at(format!("127.0.0.1:{client}"));
     let mut alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;

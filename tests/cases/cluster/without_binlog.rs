@@ -12,7 +12,8 @@ async fn is_only_copied(kind: ServerKind, (option, violation): (&str, &str)) -> 
     let mut bench = Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     bench.make_rows("shop", 100).await?;
     bench.source.restart_with(&[option]).await?;
-    let (dmctl, source) = (bench.dmctl(), bench.file("source.yaml", &bench.source_text("src"))?);
+    let dmctl = bench.dmctl();
+    let source = bench.file("source.yaml", &bench.source_text("src"))?;
     for operation in ["create", "update"] {
         says(&dmctl.ok(&["operate-source", operation, &source]).await?, &["but not replicated", violation])?;
     }

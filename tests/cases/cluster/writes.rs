@@ -85,8 +85,10 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
         let written = async {
             let mut meta = MetaClient::connect(addr).await.ok()?;
             while !chain.is_over() {
-                let (key, value) = (KEY.to_owned(), next.to_string());
-                let (client, seq) = (format!("writer-{}", chain.first), next + 1);
+                let key = KEY.to_owned();
+                let value = next.to_string();
+                let client = format!("writer-{}", chain.first);
+                let seq = next + 1;
                 if next == chain.first {
                     timeout(ANSWER, meta.put(PutRequest { key, value, client, seq })).await.ok()?.ok()?;
                 } else {

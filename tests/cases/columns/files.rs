@@ -10,7 +10,8 @@ use crate::columns::fixture::{Fixture, MARIA};
 
 #[tokio::test]
 async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {
-    let (mut it, dir) = (Fixture::start(MARIA, MARIA).await?, tempfile::tempdir()?);
+    let mut it = Fixture::start(MARIA, MARIA).await?;
+    let dir = tempfile::tempdir()?;
     it.pair.instance = format!("loader: {{dir: '{}'}}", dir.path().display());
     for mode in ["dump", "load"] {
         it.pair.mode = mode;
@@ -25,7 +26,8 @@ async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {
 
 #[tokio::test]
 async fn a_complete_dump_is_loaded_without_the_column() -> Result<()> {
-    let (mut it, dir) = (Fixture::start(MARIA, MARIA).await?, tempfile::tempdir()?);
+    let mut it = Fixture::start(MARIA, MARIA).await?;
+    let dir = tempfile::tempdir()?;
     (it.pair.mode, it.pair.instance) = ("load&sync", format!("loader: {{dir: '{}'}}", dir.path().display()));
     let args = ["--single-transaction", "--master-data=2", "--gtid", "--complete-insert", "--databases", "app"];
     mysqldump::run(&it.pair.source, &dir.path().join("app.sql"), &args).await?;

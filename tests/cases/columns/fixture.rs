@@ -43,10 +43,12 @@ impl Fixture {
         let mut pair = Pair::start(source, target, true).await?;
         pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_general_ci"]).await?;
         script(&pair.source, USERS).await?;
-        let (listener, sent, mut proxy) =
-            (TcpListener::bind("127.0.0.1:0").await?, Recording::default(), JoinSet::new());
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let sent = Recording::default();
+        let mut proxy = JoinSet::new();
         (pair.mode, pair.sections, pair.target_port) = ("all", rule("ssn", ""), Some(listener.local_addr()?.port()));
-        let (port, recording) = (pair.target.port(), Arc::clone(&sent));
+        let port = pair.target.port();
+        let recording = Arc::clone(&sent);
         proxy.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
@@ -107,7 +109,8 @@ async fn rows(server: &Server, query: &str) -> Result<Vec<String>> {
 async fn forward(mut client: TcpStream, port: u16, sent: Recording, connection_idx: usize) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let requests = async {
         let mut buffer = Vec::with_capacity(1 << 16);
         while from_client.read_buf(&mut buffer).await? > 0 {

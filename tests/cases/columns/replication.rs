@@ -84,7 +84,8 @@ async fn xa_transactions_survive_a_restart_and_a_suspension_without_stored_event
     it.source(&prepare(7)).await?;
     it.replicate().await?;
     it.source("XA COMMIT 'x'").await?;
-    let (run, users) = (it.pair.begin().await?, TableName::new("app", "users"));
+    let run = it.pair.begin().await?;
+    let users = TableName::new("app", "users");
     it.pair.settle(&run).await?;
     run.command(users.clone(), TableAction::Suspend).await?;
     it.source(&format!("{}; XA COMMIT 'x'", prepare(8))).await?;

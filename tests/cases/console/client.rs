@@ -101,12 +101,15 @@ impl Client {
     }
 
     async fn exchange(&self, method: &str, path: &str, body: &str) -> Result<Answer> {
-        let (address, cookie, n_bytes) = (&self.address, self.cookie.borrow().clone(), body.len());
+        let address = &self.address;
+        let cookie = self.cookie.borrow().clone();
+        let n_bytes = body.len();
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {address}\r\nOrigin: http://{address}\r\nCookie: {cookie}\r\n\
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {n_bytes}\r\n\r\n{body}"
         );
-        let (mut stream, mut text) = (TcpStream::connect(address).await?, String::new());
+        let mut stream = TcpStream::connect(address).await?;
+        let mut text = String::new();
         stream.write_all(request.as_bytes()).await?;
         stream.read_to_string(&mut text).await?;
         let (head, body) = text.split_once("\r\n\r\n").context("read the response")?;

@@ -7,7 +7,8 @@ use crate::console::{client::encode, fixture::*};
 #[tokio::test]
 async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
-    let (client, dmctl) = (&it.client, it.cluster.dmctl());
+    let client = &it.client;
+    let dmctl = it.cluster.dmctl();
     it.damage_row().await?;
     let admin = dmctl.ok(&["access", "create-token", "root", "--role", "admin"]).await?;
     std::fs::write(it.cluster.folder().join("token"), admin["token"].as_str().context("find the token")?)?;

@@ -78,7 +78,8 @@ async fn with_findings(it: &Fixture) -> Result<()> {
 }
 
 async fn as_a_viewer(it: &Fixture) -> Result<()> {
-    let (client, dmctl) = (&it.client, it.cluster.dmctl());
+    let client = &it.client;
+    let dmctl = it.cluster.dmctl();
     let admin = dmctl.ok(&["access", "create-token", "root", "--role", "admin"]).await?;
     fs::write(it.cluster.folder().join("token"), admin["token"].as_str().context("find the token")?)?;
     let viewer = dmctl.ok(&["--token-file", "token", "access", "create-token", "guest", "--role", "viewer"]).await?;

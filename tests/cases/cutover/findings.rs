@@ -99,7 +99,8 @@ async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Resul
 async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Result<()> {
     env.target.execute_as_root(&["SET GLOBAL group_concat_max_len = 1024, sql_mode = 'ONLY_FULL_GROUP_BY'"]).await?;
     let severities = |report: &Value| -> Result<String> {
-        let (length, mode) = (setting(report, "group_concat_max_len")?, setting(report, "sql_mode")?);
+        let length = setting(report, "group_concat_max_len")?;
+        let mode = setting(report, "sql_mode")?;
         Ok(format!("{}, {}", text(&length["severity"]), text(&mode["severity"])))
     };
     let report = env.json(DRY_RUN).await?;
@@ -112,7 +113,8 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
 
     let report = record(env, &[WIKI_SESSION, OTHER_SESSION].concat()).await?;
     assert_eq!(severities(&report)?, "warning, blocks");
-    let (verdict, statements) = (text(&report["msg"]), item(&report, "statements")?);
+    let verdict = text(&report["msg"]);
+    let statements = item(&report, "statements")?;
     ensure!(
         verdict.contains("Statements (") && verdict.contains("% of ") && !not_checked(&report).contains("Statements"),
         "{report}"

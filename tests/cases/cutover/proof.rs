@@ -166,7 +166,8 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
     source.execute(&[&create("early"), &create("late")]).await?;
     spend_id("early").await?;
     recompare(env, &task, &[]).await?;
-    let (mut early_reader, mut late_reader) = (env.target.session().await?, env.target.session().await?);
+    let mut early_reader = env.target.session().await?;
+    let mut late_reader = env.target.session().await?;
     early_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.early")).await?;
     let held_up = |table| {
         let sql = format!(
@@ -310,7 +311,8 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
 async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
     let mut env = Environment::start(ServerKind::MariaDb.into(), 1).await?;
     for (source, id) in [(&env.maria, 1), (&env.mysql, 2)] {
-        let (database, row) = (format!("CREATE DATABASE app {UTF8}"), format!("INSERT INTO app.t VALUES ({id})"));
+        let database = format!("CREATE DATABASE app {UTF8}");
+        let row = format!("INSERT INTO app.t VALUES ({id})");
         source.execute(&[&database, "CREATE TABLE app.t (id INT PRIMARY KEY)", &row]).await?;
     }
     let head = config_text::task_head("app", "full", &config_text::database(env.target.port()));

@@ -131,7 +131,8 @@ impl Shop {
 }
 
 fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
-    let (found, output) = (dmctl.wait_exit(LIMIT)?, dmctl.log_tail(usize::MAX));
+    let found = dmctl.wait_exit(LIMIT)?;
+    let output = dmctl.log_tail(usize::MAX);
     ensure!(found == Some(code) && output.contains(text), "expected {code} and `{text}`, got {found:?}:\n{output}");
     Ok(())
 }
@@ -235,7 +236,8 @@ async fn application(proxy: Opts, acknowledged: watch::Sender<Vec<u32>>) -> Resu
 
 #[tokio::test]
 async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> {
-    let (shop, port) = (Shop::start(Options { n_masters: 1, ..Options::default() }).await?, free_port()?);
+    let shop = Shop::start(Options { n_masters: 1, ..Options::default() }).await?;
+    let port = free_port()?;
     let config = format!(
         "global\nmaxconn 200\nstats socket unix@admin.sock mode 600 level admin\n\
          listen app\nmode tcp\nbind 127.0.0.1:{port}\ntimeout connect 100ms\nretries 600\noption redispatch 1\n\
@@ -254,7 +256,8 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     let application = application(proxy.clone(), sender);
     let operator = async {
         tokio::time::timeout(LIMIT, acknowledged.changed()).await??;
-        let (source, target) = (shop.source.port(), shop.target.port());
+        let source = shop.source.port();
+        let target = shop.target.port();
         for (arguments, side) in [
             (&["cutover", "rehearse", "shop"][..], source),
             (&["cutover", "shop"], target),

@@ -24,8 +24,8 @@ async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process
     let line = format!("--master-addr={} {verb} lib --max-downtime 80s", env.cluster.master_addrs().join(","));
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
     // The tests themselves may run under `nohup`.
-    let (name, wrapper) =
-        (format!("dmctl-{}", rand::random::<u32>()), ["env", "--default-signal=HUP"].map(str::to_owned));
+    let name = format!("dmctl-{}", rand::random::<u32>());
+    let wrapper = ["env", "--default-signal=HUP"].map(str::to_owned);
     let dmctl = Process::start_under(env.folder.path(), &name, &wrapper, "dmctl", &args, &[])?;
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
     wait::until("the wait for the reader", SOON, || async {
@@ -38,7 +38,8 @@ async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process
 }
 
 fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
-    let (found, output) = (dmctl.wait_exit(SOON)?, dmctl.log_tail(usize::MAX));
+    let found = dmctl.wait_exit(SOON)?;
+    let output = dmctl.log_tail(usize::MAX);
     ensure!(found == Some(code) && output.contains(text), "{output}");
     Ok(())
 }
@@ -63,7 +64,8 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
 async fn converges(env: &Environment) -> Result<()> {
     let rows = |db: &str| format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit");
     wait::until("equal tables", SOON, || async {
-        let (source, target) = (env.maria.text(&rows("lib")).await?, env.target.text(&rows("moved")).await?);
+        let source = env.maria.text(&rows("lib")).await?;
+        let target = env.target.text(&rows("moved")).await?;
         ensure!(source == target && source.split_once(' ').is_some_and(|(a, b)| a == b), "{source}, {target}");
         Ok(Some(()))
     })

@@ -69,7 +69,8 @@ async fn readers_are_named(kind: ServerKind) -> Result<()> {
     ensure!(alone.findings.is_empty(), "{alone:?}");
 
     // The replica shares DM's user.
-    let (_replica, _client) = (replica::start(&source).await?, read_binlog(&source, "lean", 71).await?);
+    let _replica = replica::start(&source).await?;
+    let _client = read_binlog(&source, "lean", 71).await?;
     let names_both = |text: &str| text.contains("with server_id 3") && text.contains(" of lean from ");
     wait::until("both readers", SOON, || async {
         let item = readers(&shop, "dm", false).await?;

@@ -49,7 +49,8 @@ pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<
 pub(crate) async fn an_event_that_is_due_during_the_block_runs_again(shop: &Shop<'_>) -> Result<()> {
     shop.run(&[&format!("CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO {INCREMENT}")]).await?;
     let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
-    let (counter, mut root) = ("SELECT n FROM shop.t WHERE id = 1", shop.source.root().await?);
+    let counter = "SELECT n FROM shop.t WHERE id = 1";
+    let mut root = shop.source.root().await?;
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for % lock'";
     shop.has("the event", counter, shop.counter().await? + 1).await?;
     root.query_drop("FLUSH TABLES WITH READ LOCK").await?;

@@ -165,7 +165,8 @@ impl Attempt {
 
     /// Imposes, marks and verifies.
     pub(crate) async fn impose(&self) -> Result<(Watch, CommitPoint)> {
-        let (migration, mut session) = (&self.migration, self.session().await?);
+        let migration = &self.migration;
+        let mut session = self.session().await?;
         let mut watch = ok(sendable(Watch::connect(migration)).await)?;
         let outage = sendable(async {
             write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;

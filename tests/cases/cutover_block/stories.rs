@@ -16,12 +16,14 @@ fn only(name: &str) -> Options {
 
 pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'_>) -> Result<()> {
     for n_updates in [1, 2] {
-        let (before, application) = (shop.counter().await?, shop.start_application("app", n_updates).await?);
+        let before = shop.counter().await?;
+        let application = shop.start_application("app", n_updates).await?;
         let kinds = [(BlockKind::Accounts, &[APP_LOCKED][..]), (BlockKind::Server, &[APP_LOCKED, "read_only on"])];
         for (kind, restrictions) in kinds {
             let attempt = shop.assess(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
             let (mut watch, _) = attempt.impose().await?;
-            let (n_commits, blocked) = (application.n_commits(), shop.counter().await?);
+            let n_commits = application.n_commits();
+            let blocked = shop.counter().await?;
             ensure!(blocked >= before + n_commits * n_updates, "an acknowledged commit is missing");
             ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
             attempt.admit_reverse().await?;

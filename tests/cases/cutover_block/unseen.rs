@@ -59,7 +59,8 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
     let refused = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61502])?;
     ensure!(refused.assessment.item.findings[0].command == kill, "{:?}", refused.assessment);
 
-    let (migration, blocks) = (&earlier.migration, &earlier.assessment.blocks);
+    let migration = &earlier.migration;
+    let blocks = &earlier.assessment.blocks;
     let mut watch = ok(Watch::connect(migration).await)?;
     ok(write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
     ok(watch.mark(migration).await)?;

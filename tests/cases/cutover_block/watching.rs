@@ -11,7 +11,8 @@ use crate::cutover_block::fixture::{INCREMENT, Shop, fails, ok, sendable, with};
 
 pub(crate) async fn verification_needs_evidence(shop: &Shop<'_>) -> Result<()> {
     let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
-    let (migration, blocks) = (&attempt.migration, &attempt.assessment.blocks);
+    let migration = &attempt.migration;
+    let blocks = &attempt.assessment.blocks;
     let mut app = shop.login("app", None).await?;
     app.query_drop(format!("XA START 'x'; {INCREMENT}; XA END 'x'; XA PREPARE 'x'")).await?;
     fails(attempt.impose().await, 60541)?;
@@ -31,7 +32,8 @@ pub(crate) async fn verification_needs_evidence(shop: &Shop<'_>) -> Result<()> {
 
 pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> {
     let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
-    let (migration, (_, point)) = (&attempt.migration, attempt.impose().await?);
+    let migration = &attempt.migration;
+    let (_, point) = attempt.impose().await?;
     // More than a page of events, in two files, as the reverse task writes them.
     let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;").repeat(150);
     let reverse_task = [
@@ -69,7 +71,8 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
 
 /// Only MariaDB can replicate from the other server, which stands in for the primary.
 pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result<()> {
-    let (primary, is_mariadb) = (shop.target, shop.source.kind() == ServerKind::MariaDb);
+    let primary = shop.target;
+    let is_mariadb = shop.source.kind() == ServerKind::MariaDb;
     let follow = if is_mariadb || shop.source.version() == Version::MYSQL_5_7 {
         format!("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}", primary.port())
     } else {

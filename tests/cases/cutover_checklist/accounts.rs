@@ -85,7 +85,8 @@ pub(crate) async fn roles_are_active_as_in_the_source(shop: &Shop<'_>) -> Result
     let role = [APP, "CREATE ROLE clerk", "GRANT INSERT ON shop.* TO clerk", "GRANT clerk TO app"];
     shop.source.execute_as_root(&[&role[..], &["GRANT SELECT ON shop.orders TO app"]].concat()).await?;
     Box::pin(repair(shop, "old")).await?;
-    let (mut app, insert) = (shop.log_in("old").await?, "INSERT INTO moved.orders () VALUES ()");
+    let mut app = shop.log_in("old").await?;
+    let insert = "INSERT INTO moved.orders () VALUES ()";
     ensure!(app.query_drop(insert).await.is_err());
     app.query_drop("SET ROLE clerk").await?;
     app.query_drop(insert).await?;
@@ -128,7 +129,8 @@ pub(crate) async fn somebody_elses_account_needs_consent(shop: &Shop<'_>) -> Res
     ensure!(blocking(shop).await? == [TAKEN]);
     ensure!(!Box::pin(apply(shop, Adoption::Refuse, "old")).await?.is_complete());
     // The locks of another task's cutover do not excuse its privileges on other databases, as a rollback would.
-    let (migration, own_locks) = (shop.migration("dm")?, [Account { user: "crm".into(), host: "%".into() }]);
+    let migration = shop.migration("dm")?;
+    let own_locks = [Account { user: "crm".into(), host: "%".into() }];
     let beside = Preparation { own_locks: &own_locks, ..preparation(&migration, Adoption::Refuse) };
     let findings = ok(Box::pin(beside.preview()).await)?.findings;
     ensure!(findings.iter().any(|finding| finding.code == TAKEN && finding.text.contains("crm")), "{findings:?}");

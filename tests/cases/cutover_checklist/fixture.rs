@@ -110,7 +110,8 @@ pub(crate) async fn review(migration: &Migration) -> Result<Review> {
 
 /// Changes the target's views and routines as a cutover does.
 pub(crate) async fn update(migration: &Migration, review: &Review) -> Result<()> {
-    let (inventory, mut session) = (ok(Inventory::read(migration).await)?, migration.connect_target().await?);
+    let inventory = ok(Inventory::read(migration).await)?;
+    let mut session = migration.connect_target().await?;
     ok(Box::pin(review.update.apply(migration, &inventory, &mut session)).await)
 }
 

@@ -54,7 +54,8 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
             session.query_drop("SELECT 1 FROM customer WHERE name = @name").await.is_ok(),
         ])
     };
-    let (expected, before) = (works(shop.source, "shop").await?, works(shop.target, "moved").await?);
+    let expected = works(shop.source, "shop").await?;
+    let before = works(shop.target, "moved").await?;
     // In MySQL, a connection does not have the collation of these tables.
     let is_from_mariadb = shop.source.kind() == ServerKind::MariaDb;
     ensure!(before[..2] == [false; 2] && !(is_from_mariadb && before[2]), "{before:?}");

@@ -16,13 +16,16 @@ const PROGRESS: &str = "dm_applier_progress";
 /// # Errors
 /// They differ; the text shows where.
 pub(crate) async fn same(pair: &Pair, task: &Task) -> Result<()> {
-    let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
-    let (there, here) = (list(task.source_schemas()), list(task.target_schemas()));
+    let mut from = pair.source.session().await?;
+    let mut to = pair.target.session().await?;
+    let there = list(task.source_schemas());
+    let here = list(task.target_schemas());
     let mut merged: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     for table in tables(&mut from, &there).await?.into_iter().filter(|table| table.table != PROGRESS) {
         merged.entry(task.target_of(&table)).or_default().push(table);
     }
-    let (wanted, found) = (merged.keys().cloned().collect(), tables(&mut to, &here).await?);
+    let wanted = merged.keys().cloned().collect();
+    let found = tables(&mut to, &here).await?;
     let only = |these: &BTreeSet<TableName>, those| Vec::from_iter(these.difference(those).map(ToString::to_string));
     ensure!(wanted == found, "the target lacks {:?}, and has also {:?}", only(&wanted, &found), only(&found, &wanted));
     for (target, shards) in &merged {

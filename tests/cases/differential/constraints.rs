@@ -17,7 +17,8 @@ pub(super) fn add_or_drop(world: &mut World) -> Option<Vec<String>> {
         return Some(std::iter::once(drop).chain((0..2).filter_map(|_| world.insert(at))).collect());
     }
     let (at, name) = table(world)?;
-    let (column, constraint) = (world.some_column(at).filter(|it| it.class == Class::Integer)?.name, world.name("k"));
+    let column = world.some_column(at).filter(|it| it.class == Class::Integer)?.name;
+    let constraint = world.name("k");
     let rule = pick(&mut world.dice, &["CHECK (? NOT BETWEEN 10 AND 19)", "CHECK (? <> 0)", "UNIQUE (?)"]);
     let add = format!("ALTER TABLE {name} ADD CONSTRAINT {constraint} {}", rule.replace('?', &column));
     world.tables[at].constraints.push(constraint);

@@ -79,7 +79,8 @@ fn add_column(world: &mut World) -> Option<Vec<String>> {
 /// Clauses that need each other, and a character set that the server applies before the columns.
 fn add_several(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let ((first, a), (second, b)) = (world.new_column(), world.new_column());
+    let (first, a) = world.new_column();
+    let (second, b) = world.new_column();
     let index = world.name("i");
     let key = if a.class == Class::Integer { format!(", ADD KEY {index} ({})", a.name) } else { String::new() };
     let charset = if world.dice.random_bool(0.3) { format!(",{}", world.table_charset()) } else { String::new() };
@@ -110,7 +111,8 @@ fn add_automatic_key(world: &mut World) -> Option<Vec<String>> {
 fn add_generated(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let of = world.some_column(at).filter(|column| column.class == Class::Integer)?;
-    let (column, kind) = (world.name("g"), pick(&mut world.dice, &["VIRTUAL", "STORED"]));
+    let column = world.name("g");
+    let kind = pick(&mut world.dice, &["VIRTUAL", "STORED"]);
     world.tables[at].columns.push(Column { name: column.clone(), class: Class::Integer, is_generated: true });
     Some(vec![format!("ALTER TABLE {name} ADD {column} BIGINT GENERATED ALWAYS AS ({} % 100 + 1) {kind}", of.name)])
 }
@@ -154,7 +156,8 @@ fn modify_type(world: &mut World) -> Option<Vec<String>> {
 fn move_column(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let kind = column::text(&mut world.dice, world.servers);
-    let (a, b) = (world.name("c"), world.name("c"));
+    let a = world.name("c");
+    let b = world.name("c");
     for name in [&a, &b] {
         world.tables[at].columns.push(Column { name: name.clone(), class: Class::Text, is_generated: false });
     }
@@ -167,7 +170,9 @@ fn move_column(world: &mut World) -> Option<Vec<String>> {
 
 fn change_name(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let (column, new, kind) = (free_column(world, at)?, world.name("c"), world.any_type());
+    let column = free_column(world, at)?;
+    let new = world.name("c");
+    let kind = world.any_type();
     for other in world.tables[at].columns.iter_mut().filter(|other| other.name == column.name) {
         (other.name, other.class) = (new.clone(), kind.class);
     }
@@ -176,7 +181,8 @@ fn change_name(world: &mut World) -> Option<Vec<String>> {
 
 fn swap_names(world: &mut World) -> Option<Vec<String>> {
     let (_, name) = table(world)?;
-    let (a, b) = (world.name("s"), world.name("s"));
+    let a = world.name("s");
+    let b = world.name("s");
     Some(vec![
         format!("ALTER TABLE {name} ADD {a} INT, ADD {b} INT"),
         format!("UPDATE {name} SET {a} = 1, {b} = 2"),
@@ -212,7 +218,8 @@ fn charset_of_schema(world: &mut World) -> Option<Vec<String>> {
 
 fn add_index(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let (column, index) = (world.some_column(at).filter(|it| it.class != Class::Geometry)?, world.name("i"));
+    let column = world.some_column(at).filter(|it| it.class != Class::Geometry)?;
+    let index = world.name("i");
     let kind = pick(&mut world.dice, &["KEY", "KEY", "UNIQUE KEY"]);
     world.tables[at].indexes.push(index.clone());
     Some(vec![match world.dice.random_range(0..2) {
@@ -261,7 +268,8 @@ fn rename_table(world: &mut World) -> Option<Vec<String>> {
 fn rename_in_a_ring(world: &mut World) -> Option<Vec<String>> {
     let n_tables = Some(world.dice.random_range(2..4).min(world.tables.len())).filter(|n| *n > 1)?;
     let ring = sample(&mut world.dice, world.tables.len(), n_tables).into_vec();
-    let (mut free, mut pairs) = (world.table_name(), Vec::new());
+    let mut free = world.table_name();
+    let mut pairs = Vec::new();
     for at in ring.iter().chain(&ring[..1]) {
         pairs.push(format!("{} TO {free}", world.tables[*at].name));
         std::mem::swap(&mut world.tables[*at].name, &mut free);
@@ -272,8 +280,8 @@ fn rename_in_a_ring(world: &mut World) -> Option<Vec<String>> {
 
 /// The schema comes again, with other tables under the old names.
 fn drop_schema(world: &mut World) -> Option<Vec<String>> {
-    let (schema, used) =
-        (Some(pick(&mut world.dice, world.schemas)).filter(|_| world.may_drop_schemas)?, world.schemas[0]);
+    let schema = Some(pick(&mut world.dice, world.schemas)).filter(|_| world.may_drop_schemas)?;
+    let used = world.schemas[0];
     let is_gone = |name: &str| name.split_once('.').map_or(used, |(schema, _)| schema) == schema;
     let gone: Vec<_> = world.tables.extract_if(.., |table| is_gone(&table.name)).collect();
     let mut statements = vec![format!("DROP DATABASE {schema}"), world.create_schema(schema), format!("USE {used}")];
@@ -354,7 +362,8 @@ fn temporary_table(world: &mut World) -> Option<Vec<String>> {
 
 fn view(world: &mut World) -> Option<Vec<String>> {
     let (_, name) = table(world)?;
-    let (view, new) = (world.name("v"), world.name("v"));
+    let view = world.name("v");
+    let new = world.name("v");
     let create = format!("CREATE VIEW {view} AS SELECT * FROM {name}");
     Some(vec![create, format!("RENAME TABLE {view} TO {new}"), format!("DROP VIEW {new}")])
 }

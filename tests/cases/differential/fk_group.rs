@@ -55,7 +55,8 @@ impl FkGroup {
     pub(crate) fn rows(&self, dice: &mut StdRng) -> Vec<String> {
         let table = dice.random_range(0..N_TABLES);
         let (name, id) = &self.names[table];
-        let (one, other) = (self.value(dice), self.value(dice));
+        let one = self.value(dice);
+        let other = self.value(dice);
         let delete = format!("DELETE FROM {name} WHERE {id} = {one}");
         match dice.random_range(0..16) {
             0 | 1 => vec![delete],
@@ -76,7 +77,9 @@ impl FkGroup {
 
     /// What stands behind the name in a CREATE TABLE. The parents are the table itself or older ones.
     pub(super) fn definition(&self, dice: &mut StdRng, table: usize) -> String {
-        let (key, id, label) = (self.key_type.0, &self.names[table].1, &self.labels[table]);
+        let key = self.key_type.0;
+        let id = &self.names[table].1;
+        let label = &self.labels[table];
         let [a, b] = [0; 2].map(|_| dice.random_range(0..=table));
         let (parent, parent_id) = &self.names[b];
         format!(
@@ -106,7 +109,8 @@ impl FkGroup {
             let [a, b] = [0.7, 0.4].map(|p| if dice.random_bool(p) { self.value(dice) } else { "NULL".to_owned() });
             format!("({}, 1, {a}, 1, {b})", self.value(dice))
         };
-        let ((name, id), rows) = (&self.names[table], (0..8).map(row).collect::<Vec<_>>().join(", "));
+        let (name, id) = &self.names[table];
+        let rows = (0..8).map(row).collect::<Vec<_>>().join(", ");
         format!("INSERT IGNORE INTO {name} ({id}, part, a, b_part, b) VALUES {rows}")
     }
 

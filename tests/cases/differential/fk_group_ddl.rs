@@ -11,7 +11,8 @@ use super::{
 
 pub(super) fn any(fk_group: &mut FkGroup, dice: &mut StdRng, source: Version) -> Vec<String> {
     let table = dice.random_range(0..N_TABLES);
-    let ((name, id), new) = (fk_group.names[table].clone(), fk_group.name());
+    let (name, id) = fk_group.names[table].clone();
+    let new = fk_group.name();
     match dice.random_range(0..if source.kind == ServerKind::MariaDb { 14 } else { 10 }) {
         0 => {
             fk_group.names[table].0 = fk_group.table_name(dice, &new);
@@ -34,7 +35,8 @@ pub(super) fn any(fk_group: &mut FkGroup, dice: &mut StdRng, source: Version) ->
 
 /// The new parent may be one of the table's own children. MariaDB ignores DROP CONSTRAINT if it copies the table.
 fn other_parent(fk_group: &FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
-    let (name, parent) = (&fk_group.names[table].0, dice.random_range(0..N_TABLES));
+    let name = &fk_group.names[table].0;
+    let parent = dice.random_range(0..N_TABLES);
     let kind = pick(dice, &["FOREIGN KEY", "CONSTRAINT"]);
     let more = pick(dice, &["", "", "", ", MODIFY v BIGINT"]);
     let mut statements = vec![format!("ALTER TABLE {name} DROP {kind} a{}{more}", fk_group.labels[table])];
@@ -46,9 +48,11 @@ fn other_parent(fk_group: &FkGroup, dice: &mut StdRng, table: usize) -> Vec<Stri
 
 /// Two tables exchange their names. Their children stay with them.
 fn swap(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
-    let (other, free) = ((table + dice.random_range(1..N_TABLES)) % N_TABLES, fk_group.name());
-    let (a, b, free) =
-        (fk_group.names[table].0.clone(), fk_group.names[other].0.clone(), fk_group.table_name(dice, &free));
+    let other = (table + dice.random_range(1..N_TABLES)) % N_TABLES;
+    let free = fk_group.name();
+    let a = fk_group.names[table].0.clone();
+    let b = fk_group.names[other].0.clone();
+    let free = fk_group.table_name(dice, &free);
     (fk_group.names[table].0, fk_group.names[other].0) = (b.clone(), a.clone());
     vec![format!("RENAME TABLE {a} TO {free}, {b} TO {a}, {free} TO {b}")]
 }
@@ -73,7 +77,8 @@ fn replace(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
 
 /// The table goes, perhaps under another name, and another one is made. Its children keep their foreign keys, or not.
 fn drop_and_create(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
-    let (name, mut statements) = (fk_group.names[table].0.clone(), Vec::new());
+    let name = fk_group.names[table].0.clone();
+    let mut statements = Vec::new();
     let mut last = name.clone();
     if dice.random_bool(0.4) {
         for ((name, _), label) in fk_group.names.iter().zip(&fk_group.labels).skip(table + 1) {
@@ -91,9 +96,11 @@ fn drop_and_create(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> V
 
 /// MariaDB's guards. Most of them find nothing to do.
 fn guarded(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
-    let ((name, id), gone) = (fk_group.names[table].clone(), fk_group.name());
+    let (name, id) = fk_group.names[table].clone();
+    let gone = fk_group.name();
     let label = fk_group.labels[table].clone();
-    let (parent, column) = (dice.random_range(0..N_TABLES), pick(dice, &["a", "b", &id]));
+    let parent = dice.random_range(0..N_TABLES);
+    let column = pick(dice, &["a", "b", &id]);
     let add =
         format!("ADD {}", fk_group.key_a(dice, table, parent).replace("FOREIGN KEY", "FOREIGN KEY IF NOT EXISTS"));
     let clauses = match dice.random_range(0..9) {

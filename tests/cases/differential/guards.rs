@@ -39,7 +39,9 @@ pub(super) fn columns(world: &mut World) -> Option<Vec<String>> {
 }
 
 fn column_clause(world: &mut World, at: usize) -> Option<String> {
-    let (old, gone, kind) = (free_column(world, at)?.name, world.name("c"), world.any_type());
+    let old = free_column(world, at)?.name;
+    let gone = world.name("c");
+    let kind = world.any_type();
     let column = world.tables[at].columns.iter().position(|it| it.name == old)?;
     Some(match world.dice.random_range(0..12) {
         0 => format!("ADD IF NOT EXISTS {old} {}{}", kind.sql, place(world, at)),
@@ -49,7 +51,8 @@ fn column_clause(world: &mut World, at: usize) -> Option<String> {
         4 => format!("RENAME COLUMN IF EXISTS {gone} TO {old}"),
         5 => format!("ALTER COLUMN IF EXISTS {gone} SET DEFAULT 1"),
         6 | 7 => {
-            let ((definition, new), place) = (world.new_column(), place(world, at));
+            let (definition, new) = world.new_column();
+            let place = place(world, at);
             world.tables[at].columns.push(new);
             if place.is_empty() {
                 format!("ADD IF NOT EXISTS ({old} {}, {definition})", kind.sql)
@@ -79,7 +82,8 @@ pub(super) fn keys(world: &mut World) -> Option<Vec<String>> {
     let mut statements = Vec::new();
     for _ in 0..world.dice.random_range(1..4) {
         let part = key_part(&world.some_column(at).filter(|it| it.class != Class::Geometry)?);
-        let (new, unique) = (world.name("i"), pick(&mut world.dice, &["", "UNIQUE "]));
+        let new = world.name("i");
+        let unique = pick(&mut world.dice, &["", "UNIQUE "]);
         let old = world.tables[at].indexes.last().cloned().filter(|_| world.dice.random_bool(0.7));
         let index = old.unwrap_or_else(|| new.clone());
         statements.push(match world.dice.random_range(0..9) {
@@ -103,7 +107,9 @@ pub(super) fn keys(world: &mut World) -> Option<Vec<String>> {
 /// `sql_if_exists` guards a statement whose text does not show it.
 pub(super) fn tables(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table_of_mariadb(world)?;
-    let (gone, new, (definition, column)) = (world.table_name(), world.table_name(), world.new_column());
+    let gone = world.table_name();
+    let new = world.table_name();
+    let (definition, column) = world.new_column();
     let guard = pick(&mut world.dice, &["IF EXISTS ", "IF EXISTS ", ""]);
     let statement = match world.dice.random_range(0..6) {
         0 => format!("ALTER TABLE {guard}{gone} ADD {definition}"),

@@ -19,7 +19,8 @@ const MAX_KEY_CHARS: u32 = 768;
 /// # Errors
 /// They differ; the text shows where.
 pub(crate) async fn same(source: (&mut Conn, &TableName), target: (&mut Conn, &TableName), task: &Task) -> Result<()> {
-    let (there, here) = (shown(source.0, source.1).await?, shown(target.0, target.1).await?);
+    let there = shown(source.0, source.1).await?;
+    let here = shown(target.0, target.1).await?;
     let in_target = |key: &Index| match here.index(&key.name) {
         Some(found) if is_shortened(key, found) => describe(key, IndexKind::Key),
         Some(_) | None => describe(key, key.kind),
@@ -58,7 +59,8 @@ fn describe(key: &Index, kind: IndexKind) -> String {
 }
 
 fn reference(key: &ForeignKey, parent: &TableName) -> String {
-    let (columns, parent_columns) = (key.columns.join(", "), key.parent_columns.join(", "));
+    let columns = key.columns.join(", ");
+    let parent_columns = key.parent_columns.join(", ");
     format!("({columns}) to {parent} ({parent_columns}), delete {:?}, update {:?}", key.on_delete, key.on_update)
 }
 

@@ -27,8 +27,10 @@ fn partitioned(world: &mut World) -> (usize, Vec<String>) {
     if let Some(at) = old.filter(|_| world.dice.random_bool(0.7)) {
         return (at, Vec::new());
     }
-    let (name, (way, first)) = (world.table_name(), pick(&mut world.dice, WAYS));
-    let (kind, other) = (world.any_type(), world.name("c"));
+    let name = world.table_name();
+    let (way, first) = pick(&mut world.dice, WAYS);
+    let kind = world.any_type();
+    let other = world.name("c");
     let charset = world.table_charset();
     let create = format!("CREATE TABLE {name} (id INT PRIMARY KEY, {other} {}){charset} PARTITION BY {way}", kind.sql);
     let columns = [("id".to_owned(), Class::Integer), (other, kind.class)];
@@ -58,8 +60,10 @@ pub(super) fn remove(world: &mut World) -> Option<Vec<String>> {
 
 pub(super) fn exchange(world: &mut World) -> Option<Vec<String>> {
     let (at, mut statements) = partitioned(world);
-    let (table, other) = (world.tables[at].clone(), world.table_name());
-    let (name, fits) = (table.name.clone(), table.first_partition?);
+    let table = world.tables[at].clone();
+    let other = world.table_name();
+    let name = table.name.clone();
+    let fits = table.first_partition?;
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
     let aside = world.tables.len() - 1;
     statements
@@ -77,8 +81,10 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
         return None;
     }
     let (at, mut statements) = partitioned(world);
-    let (table, other) = (world.tables[at].clone(), world.table_name());
-    let (name, is_range) = (table.name.clone(), table.first_partition? == WAYS[0].1);
+    let table = world.tables[at].clone();
+    let other = world.table_name();
+    let name = table.name.clone();
+    let is_range = table.first_partition? == WAYS[0].1;
     let (values, fits) = if is_range { ("LESS THAN MAXVALUE", "id >= 15") } else { ("IN (2)", "ABS(id % 3) = 2") };
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
     let aside = world.tables.len() - 1;

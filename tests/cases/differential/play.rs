@@ -223,7 +223,8 @@ impl Play<'_> {
     /// Nothing tells that the task has noticed it, but that the rows come again.
     async fn restore(&mut self) -> Result<Outcome> {
         // A write of the watermark would notice the loss, too. The task must notice it without one.
-        let (pair, end) = (self.pair, end_of_log(&self.pair.source).await?.position.offset);
+        let pair = self.pair;
+        let end = end_of_log(&self.pair.source).await?.position.offset;
         wait::until("the last write of the task", LIMIT, || async {
             let mut conn = pair.target.root().await?;
             let stored = progress_rows::read(&mut conn, "t", "one").await?;
@@ -262,7 +263,8 @@ impl Play<'_> {
         // if a transaction were open, the comparison would wait for its end
         self.conn.query_drop("COMMIT").await?;
         let end = end_of_log(&self.pair.source).await?.position;
-        let (mut places, mut since) = (Vec::new(), Instant::now());
+        let mut places = Vec::new();
+        let mut since = Instant::now();
         loop {
             if self.target.has_worker_frozen() {
                 self.workers.abort().await;

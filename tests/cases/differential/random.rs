@@ -35,14 +35,16 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
     if let Ok(file) = std::env::var("DM_HISTORY") {
         return replay(&std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?).await;
     }
-    let (first, soak_s) = (number("DM_HISTORY_SEED").unwrap_or(1), number("DM_SOAK"));
+    let first = number("DM_HISTORY_SEED").unwrap_or(1);
+    let soak_s = number("DM_SOAK");
     let n_histories = number("DM_HISTORIES").unwrap_or(if soak_s.is_some() { N_SOAK_HISTORIES } else { N_HISTORIES });
     let switches = Switches::from_env()?;
     let pairs = match std::env::var("DM_PAIR") {
         Ok(pair) => vec![History::parse(&format!("-- {pair}"))?.servers],
         Err(_) => pairs(first),
     };
-    let (begun, mut failures) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut failures = Vec::new();
     for (n, servers) in (0..).zip(pairs.iter().cycle()) {
         if soak_s.map_or(n == pairs.len().isqrt() as u64, |limit| begun.elapsed().as_secs() >= limit) {
             break;
@@ -61,7 +63,8 @@ async fn the_schema_files_of_an_application_arrive() -> Result<()> {
     let statements = application::read(&std::env::var_os("DM_APPLICATION").map_or(own, Into::into))?;
     let names = std::env::var("DM_PAIR").unwrap_or_else(|_| "mariadb-10.11 to mariadb-10.11".to_owned());
     let servers = History::parse(&format!("-- {names}"))?.servers;
-    let (pair, first) = (start(servers).await?, number("DM_HISTORY_SEED").unwrap_or(1));
+    let pair = start(servers).await?;
+    let first = number("DM_HISTORY_SEED").unwrap_or(1);
     let mut tally = Tally::default();
     for seed in first..first + number("DM_HISTORIES").unwrap_or(3) {
         tally.play(&pair, seed, application::history(&pair.source, &statements, seed, servers).await?).await?;
@@ -81,7 +84,8 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
     let pair = start(servers).await?;
     let begun = Instant::now();
-    let (mut tally, mut n_histories) = (Tally::default(), 0);
+    let mut tally = Tally::default();
+    let mut n_histories = 0;
     for seed in seeds {
         let history = History::new(seed, servers, switches);
         if number("DM_FROM_DUMP").is_none() || history.steps.contains(&Step::Dump) {

@@ -10,10 +10,12 @@ use super::{
 
 /// The numbers that existing rows get in a new AUTO_INCREMENT column.
 pub(super) fn numbers(world: &mut World) -> Option<Vec<String>> {
-    let (name, (definition, other)) = (world.table_name(), world.new_column());
+    let name = world.table_name();
+    let (definition, other) = world.new_column();
     let key = Column { name: "k".to_owned(), class: Class::Integer, is_generated: false };
     world.tables.push(Table::new(name.clone(), vec![key, other]));
-    let (at, (increment, offset)) = (world.tables.len() - 1, pick(&mut world.dice, &[(2, 1), (10, 3), (1, 1)]));
+    let at = world.tables.len() - 1;
+    let (increment, offset) = pick(&mut world.dice, &[(2, 1), (10, 3), (1, 1)]);
     let mut statements = vec![format!("CREATE TABLE {name} (k INT PRIMARY KEY, {definition})")];
     statements.extend((0..2).filter_map(|_| world.insert(at)));
     statements.push(format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"));
@@ -38,7 +40,8 @@ pub(super) fn computed_default(world: &mut World) -> Option<Vec<String>> {
         ],
     );
     let alter = format!("ALTER TABLE {name} ADD {} {definition}", world.name("d"));
-    let (keep, reset) = ("SET @mode = @@sql_mode", "SET timestamp = DEFAULT, sql_mode = @mode");
+    let keep = "SET @mode = @@sql_mode";
+    let reset = "SET timestamp = DEFAULT, sql_mode = @mode";
     Some(vec![keep.to_owned(), format!("SET {setting}"), alter, reset.to_owned()])
 }
 
@@ -46,7 +49,8 @@ pub(super) fn computed_default(world: &mut World) -> Option<Vec<String>> {
 pub(super) fn timestamps(world: &mut World) -> Option<Vec<String>> {
     let mut statements = vec![format!("SET explicit_defaults_for_timestamp = {}", world.dice.random_range(0..2))];
     let (at, name) = table(world)?;
-    let (column, null) = (world.name("d"), pick(&mut world.dice, &["", "", " NOT NULL", "(3)"]));
+    let column = world.name("d");
+    let null = pick(&mut world.dice, &["", "", " NOT NULL", "(3)"]);
     statements.push(format!("ALTER TABLE {name} ADD {column} TIMESTAMP{null}"));
     world.tables[at].columns.push(Column { name: column, class: Class::CommonTimestamp, is_generated: false });
     statements.extend(world.insert(at).into_iter().chain(world.change(at)));

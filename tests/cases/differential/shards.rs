@@ -29,7 +29,8 @@ pub(crate) struct Shards {
 impl Shards {
     /// One shard in each schema, and the statements that make them.
     pub(crate) fn new(dice: &mut StdRng, schemas: &[&'static str]) -> (Self, Vec<String>) {
-        let (mut shards, mut statements) = (Self::default(), Vec::new());
+        let mut shards = Self::default();
+        let mut statements = Vec::new();
         for schema in schemas {
             let shard = shards.add(schema);
             statements.push(format!("CREATE DATABASE {schema}"));
@@ -43,7 +44,8 @@ impl Shards {
     pub(crate) fn statements(&mut self, dice: &mut StdRng) -> Vec<String> {
         let at = dice.random_range(0..self.all.len().max(1));
         let Some(shard) = self.all.get(at).cloned() else { return Vec::new() };
-        let (name, is_last) = (shard.name(), self.all.iter().filter(|it| it.schema == shard.schema).count() == 1);
+        let name = shard.name();
+        let is_last = self.all.iter().filter(|it| it.schema == shard.schema).count() == 1;
         match dice.random_range(0..8) {
             0 | 1 => {
                 let new = self.add(shard.schema);

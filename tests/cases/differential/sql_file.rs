@@ -2,7 +2,10 @@
 
 /// Comments are left out, but for those that servers execute.
 pub(crate) fn statements(text: &str) -> Vec<String> {
-    let (mut all, mut statement, mut delimiter, mut rest) = (Vec::new(), String::new(), ";", text);
+    let mut all = Vec::new();
+    let mut statement = String::new();
+    let mut delimiter = ";";
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let line = rest.split('\n').next().unwrap_or_default();
         let is_dashes = line.strip_prefix("--").is_some_and(|it| it.chars().next().is_none_or(char::is_whitespace));

@@ -80,7 +80,9 @@ impl Task {
     /// `meta`: the value of that key, if the sources have it.
     pub(crate) fn yaml(&self, mode: &str, meta: Option<&str>, target: &str) -> String {
         let meta = meta.map(|meta| format!(", meta: {meta}")).unwrap_or_default();
-        let (mut instances, mut lists, mut routes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut instances = Vec::new();
+        let mut lists = Vec::new();
+        let mut routes = Vec::new();
         for (id, schemas) in self.sources {
             let mut names = Vec::new();
             for Route { from, to } in self.routes.iter().filter(|it| schemas.contains(&it.from.schema.as_str())) {

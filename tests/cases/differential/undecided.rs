@@ -10,7 +10,8 @@ use super::{history::History, step::Step, world::Servers};
 pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
     let Servers { source, target } = history.servers;
     let (before, after) = history.steps.split_at(history.steps.iter().position(|step| *step == Step::Dump)?);
-    let (before, after) = (statements(before), statements(after));
+    let before = statements(before);
+    let after = statements(after);
     let says = |words: &str| after.iter().any(|sql| sql.starts_with("ALTER TABLE") && sql.contains(words));
     let has_substitutes = source != target && error.contains("it may have been") && error.contains(" or ");
     if error.contains("which charset the table had") {
@@ -79,8 +80,8 @@ fn only_what_the_history_has_replaced_excuses_a_stop() {
         why(&error, &History::parse(&script).unwrap()).is_some()
     };
     let unknown = "the source no longer shows which charset column `c1` had; ";
-    let (several, newer) =
-        ("it may have been latin1 or koi8r", "the target's column may be from after a later statement");
+    let several = "it may have been latin1 or koi8r";
+    let newer = "the target's column may be from after a later statement";
     for (servers, change, reason, expected) in [
         ("mariadb-10.11 to tidb", "CHANGE c1 c3 INT", several, true),
         ("mysql-8.0 to tidb", "CHANGE c1 c3 INT", several, false),

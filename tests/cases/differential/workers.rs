@@ -41,7 +41,9 @@ pub(crate) struct Workers<'a> {
 
 impl<'a> Workers<'a> {
     pub(crate) fn new(task: &'a Task, source: &'a Server, place: BinlogPosition) -> Self {
-        let (operators, runs, former) = (Vec::new(), Vec::new(), Vec::new());
+        let operators = Vec::new();
+        let runs = Vec::new();
+        let former = Vec::new();
         Self { task, source, place, start: None, created: 0, epoch: 0, operators, runs, former, n_retries: 0 }
     }
 
@@ -150,7 +152,8 @@ impl<'a> Workers<'a> {
             Some(Start::Follow) => ("incremental", Some(place.as_str())),
             Some(Start::AtTime) => ("incremental", Some("{binlog-name: '', binlog-pos: 0}")),
         };
-        let (from, by_gtid) = (config_text::database(self.source.port()), self.start != Some(Start::Follow));
+        let from = config_text::database(self.source.port());
+        let by_gtid = self.start != Some(Start::Follow);
         self.epoch += 1;
         let subtask = Subtask {
             task_yaml: self.task.yaml(mode, meta, &target.database()),

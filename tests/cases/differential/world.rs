@@ -119,7 +119,8 @@ impl World {
 
     /// A new name for a table. It may lack its schema if the session uses that.
     pub(crate) fn table_name(&mut self) -> String {
-        let (schema, name) = (pick(&mut self.dice, self.schemas), self.name("t"));
+        let schema = pick(&mut self.dice, self.schemas);
+        let name = self.name("t");
         self.table_names.push(TableName::new(schema, &name));
         if schema == self.schemas[0] && self.dice.random_bool(0.7) { name } else { format!("{schema}.{name}") }
     }

@@ -91,7 +91,8 @@ async fn a_pause_frees_the_space_and_a_resume_starts_over() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_files_are_never_replaced() -> Result<()> {
     let fixture = Fixture::start(MARIADB, 1).await?;
-    let (dmctl, metadata) = (fixture.cluster.dmctl(), fixture.out().join("metadata"));
+    let dmctl = fixture.cluster.dmctl();
+    let metadata = fixture.out().join("metadata");
     fs::create_dir(fixture.out())?;
     fs::write(&metadata, "precious")?;
     let answer = fixture.start_dump("out", "").await?.to_string();

@@ -68,7 +68,9 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
     let target = fixture.myloader(to).await?;
     let metadata = fs::read_to_string(fixture.out().join("metadata"))?;
     let field = |key: &'static str| metadata.lines().find_map(|line| line.trim().strip_prefix(key)).context(key);
-    let (file, offset, gtid) = (field("Log: ")?, field("Pos: ")?, field("GTID:")?);
+    let file = field("Log: ")?;
+    let offset = field("Pos: ")?;
+    let gtid = field("GTID:")?;
     ensure!(status["load"]["metaBinlog"] == format!("({file}, {offset})"), "{status}");
     let head = config_text::task_head("sync", "incremental", &config_text::database(target.port()));
     let meta = format!("meta: {{binlog-name: {file}, binlog-pos: {offset}, binlog-gtid: '{gtid}'}}");

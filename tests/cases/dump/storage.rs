@@ -41,7 +41,9 @@ async fn check_contract(storage: Storage) -> Result<()> {
     assert_eq!(Vec::from_iter(storage.list_all().await?.into_iter().map(|it| it.name)), [ODD, "sub/x"]);
     assert_eq!((storage.list().await?.len(), storage.get("sub/x").await?), (1, "1".into()));
 
-    let (mut reader, mut stale, mut read) = (storage.read(ODD, 7).await?, storage.read(ODD, 3).await?, Vec::new());
+    let mut reader = storage.read(ODD, 7).await?;
+    let mut stale = storage.read(ODD, 3).await?;
+    let mut read = Vec::new();
     while let Some(block) = reader.next().await? {
         read.extend_from_slice(&block);
     }

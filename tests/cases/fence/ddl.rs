@@ -268,7 +268,8 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
     let mut owner = bench.own(1).await?;
     let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
-    let (mut run, (told, mut heard)) = (DdlRun::new(None), tokio::sync::watch::channel(Activity::Unknown));
+    let mut run = DdlRun::new(None);
+    let (told, mut heard) = tokio::sync::watch::channel(Activity::Unknown);
     let notify = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
     let named = heard.wait_for(|activity| {
         matches!(activity, Activity::Statement { older, .. } if older.iter().any(|it| it.connection == u64::from(reader.id())))
@@ -327,11 +328,13 @@ async fn a_step_writes_its_rows_once_whichever_answer_is_lost(version: impl Into
 /// The step is blocked, and holds no progress row meanwhile. Its owner lives on, and would begin it again if it could.
 async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
-    let (mut old, mut locker) = (bench.own(1).await?, bench.server.connect().await?);
+    let mut old = bench.own(1).await?;
+    let mut locker = bench.server.connect().await?;
     locker.query_drop("INSERT INTO app.t VALUES (1, 1); BEGIN; UPDATE app.t SET v = 2").await?;
     let piece = piece_of(1, "DELETE FROM app.t; COMMIT", "t", DdlEffect::Repeatable);
     let finish = old.row.advance(progress(&old.row, &[1])).expect("a new transaction");
-    let (mut run, is_blocked) = (DdlRun::new(None), tokio::sync::Notify::new());
+    let mut run = DdlRun::new(None);
+    let is_blocked = tokio::sync::Notify::new();
     let notify = |ddl: RunningDdl| {
         if matches!(ddl.activity, Activity::Statement { state, .. } if state.contains("row lock")) {
             is_blocked.notify_one();

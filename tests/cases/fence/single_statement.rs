@@ -22,7 +22,8 @@ async fn execute(owner: &mut Owner, transaction: u64, sql: &str) -> ApplierOutco
 
 async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
     let bench = Bench::start(version).await?;
-    let (mut owner, mut root) = (bench.own(1).await?, bench.server.root().await?);
+    let mut owner = bench.own(1).await?;
+    let mut root = bench.server.root().await?;
     let refusal = if version == Version::TIDB { 8115 } else { 1064 };
     let statements = [
         ("ALTER TABLE app.t COMMENT 'é;?'", ""),

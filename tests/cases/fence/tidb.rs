@@ -43,7 +43,8 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
 async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
-    let (mut innocent, mut stuck) = (bench.server.connect().await?, frozen_transaction(&bench, 1, &[], true).await?);
+    let mut innocent = bench.server.connect().await?;
+    let mut stuck = frozen_transaction(&bench, 1, &[], true).await?;
     innocent.query_drop("UPDATE dm_meta.dm_fence_session SET conn_id = CONNECTION_ID(), alias = 'stuck'").await?;
     stuck.query_drop("ROLLBACK; SET tidb_session_alias = 'stuck'").await?;
     let is_stuck = "SELECT time > 10 FROM information_schema.processlist WHERE session_alias = 'stuck'";
@@ -98,7 +99,8 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     // If the successor executed this text, it would be refused.
     let piece = piece_of(1, "TRUNCATE nonsense nonsense", "t", DdlEffect::Repeatable);
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
-    let (mut run, waits) = (DdlRun::new(next.report.taken.intents.first().cloned()), tokio::sync::Notify::new());
+    let mut run = DdlRun::new(next.report.taken.intents.first().cloned());
+    let waits = tokio::sync::Notify::new();
     let notify = |_| waits.notify_one();
     let (outcome, sent) = tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
         tokio::time::timeout(Duration::from_secs(60), waits.notified()).await?;

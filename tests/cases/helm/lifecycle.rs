@@ -151,7 +151,8 @@ async fn settle(node: &mut Node<'_>, n_masters: usize, n_workers: usize) -> Resu
             );
         }
         let list: Value = serde_json::from_str(&dmctl(node, "list-member --master --worker", "")?)?;
-        let (masters, workers) = (&list["members"][0]["master"]["masters"], &list["members"][1]["worker"]["workers"]);
+        let masters = &list["members"][0]["master"]["masters"];
+        let workers = &list["members"][1]["worker"]["workers"];
         let names = items(masters).iter().chain(items(workers)).map(|member| text(&member["name"]));
         ensure!(names.eq(node.pods.keys()), "the members differ from the pods: {list}");
         Ok(())

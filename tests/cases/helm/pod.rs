@@ -31,8 +31,10 @@ pub(crate) struct Pod {
 impl Pod {
     /// `number` is the last byte of its address.
     pub(crate) fn start(shell: &Shell, pod: &Value, number: u8) -> Result<Self> {
-        let (ip, namespace) = (format!("10.42.0.{number}"), format!("pod{number}"));
-        let (folder, container) = (shell.folder().join(&namespace), pod["spec"]["containers"][0].clone());
+        let ip = format!("10.42.0.{number}");
+        let namespace = format!("pod{number}");
+        let folder = shell.folder().join(&namespace);
+        let container = pod["spec"]["containers"][0].clone();
         ensure!(container["securityContext"]["readOnlyRootFilesystem"] == true);
         shell.run(&format!(
             "mkdir {namespace}
@@ -47,7 +49,8 @@ impl Pod {
         let mut args: Vec<String> = items(&container["args"]).iter().map(|arg| text(arg).to_owned()).collect();
         let mut entry = Vec::new();
         for variable in items(&container["env"]) {
-            let (name, value) = (text(&variable["name"]), value_of(variable, pod, &ip)?);
+            let name = text(&variable["name"]);
+            let value = value_of(variable, pod, &ip)?;
             args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({name})"), &value));
             entry.push(format!("{name}={value}"));
         }
@@ -71,7 +74,8 @@ impl Pod {
 
     /// The status code of a probe such as `readinessProbe`; `None` without a response.
     pub(crate) async fn probe(&self, kind: &str) -> Option<u16> {
-        let (probe, ports) = (&self.container[kind], items(&self.container["ports"]));
+        let probe = &self.container[kind];
+        let ports = items(&self.container["ports"]);
         let port = ports.iter().find(|port| port["name"] == probe["httpGet"]["port"])?;
         let addr = format!("{}:{}", self.ip, port["containerPort"]);
         let limit = Duration::from_secs(probe["timeoutSeconds"].as_u64()?);

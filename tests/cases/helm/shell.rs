@@ -66,7 +66,8 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<String> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().context("open standard input")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
-    let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let stdout = String::from_utf8(output.stdout)?;
+    let stderr = String::from_utf8(output.stderr)?;
     ensure!(output.status.success(), "{:?} failed: {stdout}{stderr}", command.get_args().collect::<Vec<_>>());
     Ok(stdout)
 }

@@ -42,7 +42,8 @@ async fn tiup_gets_only_the_originals_fields_and_words() -> Result<()> {
     let api = Api::start(1, 1).await?;
     let list = api.expect(200, "GET /apis/v1alpha1/members?leader=1&master=1&worker=1&proxy=1", NO_BODY).await?;
     let id: u64 = list["members"][1]["master"]["masters"][0]["memberID"].as_str().context("find the id")?.parse()?;
-    let (addr, peer) = (api.cluster.master_addr("master1")?, api.cluster.peer_addr("master1")?);
+    let addr = api.cluster.master_addr("master1")?;
+    let peer = api.cluster.peer_addr("master1")?;
     let master = json!({
         "name": "master1", "memberID": id.to_string(), "alive": true,
         "peerURLs": [format!("http://{peer}")], "clientURLs": [api.url],
@@ -86,7 +87,8 @@ async fn the_operators_host_names_are_of_no_use_to_a_web_page() -> Result<()> {
 
 #[tokio::test]
 async fn a_pod_has_member_wal_only_while_it_has_a_cluster() -> Result<()> {
-    let (folder, (addr, args)) = (tempfile::tempdir()?, master_args()?);
+    let folder = tempfile::tempdir()?;
+    let (addr, args) = master_args()?;
     let mark = folder.path().join("data/member/wal");
     let start = |more: &[String]| Process::start(folder.path(), "m", "dm-master", &[&args, more].concat(), &pod_env());
     assert_eq!(start(&["--join=http://127.0.0.1:1".into()])?.wait_exit(SOON)?, Some(1));

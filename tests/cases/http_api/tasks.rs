@@ -41,7 +41,8 @@ async fn a_task_is_created_started_stopped_and_updated() -> Result<()> {
 #[tokio::test]
 async fn checkpoints_are_kept_or_removed_as_requested() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
-    let (task, remove_meta) = (json!({"task": databases.task_object("shop")}), json!({"remove_meta": true}));
+    let task = json!({"task": databases.task_object("shop")});
+    let remove_meta = json!({"remove_meta": true});
     api.fails(49001, "DELETE tasks/shop", NO_BODY).await?;
     api.fails(49001, "POST tasks/shop/start", &remove_meta).await?;
 

@@ -25,7 +25,8 @@ async fn expect(
         explanation = migration.wait_cause(cause) => explanation?,
     };
     println!("{cause} after {:.1?}", start.elapsed());
-    let (worker, dmctl) = (migration.cluster.worker_addr("worker1")?, migration.cluster.dmctl());
+    let worker = migration.cluster.worker_addr("worker1")?;
+    let dmctl = migration.cluster.dmctl();
     let title = explanation["title"].as_str().unwrap_or_default();
     wait::until("the same cause everywhere", LIMIT, || async {
         let metrics = http::get_within(LIMIT, &worker, "/metrics").await?.body;

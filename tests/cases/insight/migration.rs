@@ -38,7 +38,8 @@ impl Migration {
         let (source, target) = tokio::try_join!(MariaDb::start(), MariaDb::start())?;
         let create = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, n INT, note TEXT)";
         source.execute(&["CREATE DATABASE shop", create, "INSERT INTO shop.orders VALUES (1, 0, '')"]).await?;
-        let (source_link, target_link) = (SlowLink::start(source.port()).await?, SlowLink::start(target.port()).await?);
+        let source_link = SlowLink::start(source.port()).await?;
+        let target_link = SlowLink::start(target.port()).await?;
         let cluster = Cluster::start(folder.path(), options).await?;
         Ok(Self { cluster, source, target, source_link, target_link, folder })
     }

@@ -54,9 +54,10 @@ impl Receiver {
                 vec![CertificateDer::from_pem_file(signed.cert)?],
                 PrivateKeyDer::from_pem_file(signed.key)?,
             )?;
-        let (tls, listener) = (TlsAcceptor::from(Arc::new(config)), TcpListener::bind("127.0.0.1:0").await?);
-        let (port, log) =
-            (listener.local_addr()?.port(), watch::Sender::new(Log { status: 200, requests: Vec::new() }));
+        let tls = TlsAcceptor::from(Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let port = listener.local_addr()?.port();
+        let log = watch::Sender::new(Log { status: 200, requests: Vec::new() });
         let shared = log.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -87,7 +88,8 @@ impl Receiver {
 }
 
 async fn serve(mut stream: TcpStream, tls: TlsAcceptor, log: watch::Sender<Log>) -> Result<()> {
-    let (mut first, mut head) = ([0], String::new());
+    let mut first = [0];
+    let mut head = String::new();
     stream.peek(&mut first).await?;
     if first == *b"C" {
         head = read_head(&mut stream).await?;
@@ -98,7 +100,8 @@ async fn serve(mut stream: TcpStream, tls: TlsAcceptor, log: watch::Sender<Log>)
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).context("find the length")?;
     let mut body = vec![0; length.parse()?];
     stream.read_exact(&mut body).await?;
-    let (body, status) = (serde_json::from_slice(&body)?, log.borrow().status);
+    let body = serde_json::from_slice(&body)?;
+    let status = log.borrow().status;
     log.send_modify(|log| log.requests.push(Received { head, body, status }));
     stream.write_all(format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").as_bytes()).await?;
     Ok(stream.flush().await?)

@@ -17,7 +17,8 @@ pub(super) struct SlowLink {
 impl SlowLink {
     pub(super) async fn start(server_port: u16) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, (delay, delay_rx)) = (listener.local_addr()?.port(), watch::channel(Duration::ZERO));
+        let port = listener.local_addr()?.port();
+        let (delay, delay_rx) = watch::channel(Duration::ZERO);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(relay(client, server_port, delay_rx.clone()));
@@ -36,7 +37,8 @@ async fn relay(mut client: TcpStream, server_port: u16, delay: watch::Receiver<D
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let responses = async {
         let mut buffer = vec![0; 16 << 10];
         while let n_bytes @ 1.. = from_server.read(&mut buffer).await? {

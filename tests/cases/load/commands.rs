@@ -33,7 +33,8 @@ async fn until_status(cluster: &Cluster, subject: &str, text: &str) -> Result<()
 
 #[tokio::test]
 async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> {
-    let (fixture, folder) = (Fixture::mariadb("load").await?, tempfile::tempdir()?);
+    let fixture = Fixture::mariadb("load").await?;
+    let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     let load = fixture.pair.task_yaml();
     let sync = load.replace("mode: load", "mode: load&sync").replace("name: t\n", "name: u\n");
@@ -61,7 +62,8 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
 #[tokio::test]
 async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
     let (mut fixture, s3) = tokio::try_join!(Fixture::mariadb("load"), S3Server::start())?;
-    let (with_keys, folder) = (s3.url("shop"), tempfile::tempdir()?);
+    let with_keys = s3.url("shop");
+    let folder = tempfile::tempdir()?;
     let (url, _) = with_keys.split_once('&').unwrap();
     let keys = [("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)];
     let options = Options {
@@ -89,7 +91,8 @@ async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
 #[tokio::test]
 async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
     const FILLED: &str = "already have rows: `shop`.`no key.x`, `shop`.`numbers`, `shop`.`strings`, `shop`.`times`";
-    let (fixture, folder) = (Fixture::mariadb("dump").await?, tempfile::tempdir()?);
+    let fixture = Fixture::mariadb("dump").await?;
+    let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     let task = |name: &str, mode: &str| {
         fixture.pair.task_yaml().replace("name: t\ntask-mode: dump", &format!("name: {name}\ntask-mode: {mode}"))
@@ -125,7 +128,8 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
 
 #[tokio::test]
 async fn the_relay_log_has_the_position_and_table_copy_adds_a_missing_table() -> Result<()> {
-    let (mut fixture, folder) = (Fixture::mariadb("load&sync").await?, tempfile::tempdir()?);
+    let mut fixture = Fixture::mariadb("load&sync").await?;
+    let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     fixture.pair.gtid = false;
     let pair = &fixture.pair;

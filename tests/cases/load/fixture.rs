@@ -23,7 +23,8 @@ impl Fixture {
     }
 
     pub(crate) async fn start(source: Version, target: Version, mode: &'static str) -> Result<Self> {
-        let (mut pair, dir) = (Pair::start(source, target, true).await?, tempfile::tempdir()?);
+        let mut pair = Pair::start(source, target, true).await?;
+        let dir = tempfile::tempdir()?;
         pair.on_source(&Vec::from_iter(include_str!("types.sql").split_terminator(";\n"))).await?;
         (pair.mode, pair.instance) = (mode, loader(dir.path()));
         Ok(Self { pair, dir })

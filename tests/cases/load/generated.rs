@@ -14,7 +14,8 @@ type Value = fn(&mut StdRng) -> String;
 
 /// The statements that replace database `shop`. A table has a `BINARY(16)` key, an integer key, or none.
 pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
-    let (mut rng, mut columns) = (StdRng::seed_from_u64(seed), columns(kind));
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut columns = columns(kind);
     columns.shuffle(&mut rng);
     let mut statements = Vec::from(
         [

@@ -38,7 +38,8 @@ async fn changes_between_the_two_positions_of_dumpling_are_applied_in_safe_mode(
     fixture.pair.on_source(&["INSERT INTO shop.nothing VALUES (1)"]).await?;
     fixture.mydumper("").await?;
     let path = fixture.dir.path().join("metadata");
-    let (header, second) = ("SHOW MASTER STATUS:", "/* AFTER CONNECTION POOL ESTABLISHED */");
+    let header = "SHOW MASTER STATUS:";
+    let second = "/* AFTER CONNECTION POOL ESTABLISHED */";
     let both = format!("{header}\n\tLog: {}\n\tPos: {}\n\n{header} {second}", first.file, first.offset);
     std::fs::write(&path, std::fs::read_to_string(&path)?.replace(header, &both))?;
     fixture.pair.on_source(&[KEYLESS_INSERT]).await?;

@@ -23,7 +23,8 @@ pub(crate) struct HaProxy {
 impl HaProxy {
     /// Connections go to `backup` while `primary` is down.
     pub(crate) async fn start(primary: u16, backup: Option<u16>, idle_timeout: &str) -> Result<Self> {
-        let (folder, port) = (tempfile::tempdir()?, free_port()?);
+        let folder = tempfile::tempdir()?;
+        let port = free_port()?;
         let backup = backup.map(|port| format!("server db2 127.0.0.1:{port} backup\n")).unwrap_or_default();
         let config = format!(
             "global\nmaxconn 200\nlisten db\nmode tcp\nbind 127.0.0.1:{port}\ntimeout connect 30s\n\

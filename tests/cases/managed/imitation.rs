@@ -37,7 +37,8 @@ async fn relay(mut client: TcpStream, server_port: u16, variable: [&str; 2]) -> 
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((mut from_client, to_client), (from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, to_client) = client.split();
+    let (from_server, mut to_server) = server.split();
     tokio::select! {
         ended = tokio::io::copy(&mut from_client, &mut to_server) => Ok(ended.map(drop)?),
         ended = replace_basedir(from_server, to_client, variable) => ended,

@@ -57,7 +57,8 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
     shop.ok(CREATE_SOURCE).await?;
     follow_precheck(&shop, &source).await?;
 
-    let (orders, heartbeats) = (repeat(&source, ORDER).await?, repeat(&source, HEARTBEATS).await?);
+    let orders = repeat(&source, ORDER).await?;
+    let heartbeats = repeat(&source, HEARTBEATS).await?;
     let started = shop.ok("start-task task.yaml").await?;
     ensure!(!started.contains("keeps binlogs") && !started.contains("LOCK TABLES"), "{started}");
     replicates(&shop, &source, &target).await?;

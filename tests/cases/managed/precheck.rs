@@ -18,7 +18,8 @@ async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) ->
     let (source, target) = tokio::try_join!(start(options.clone()), start(options.with("--skip-log-bin")))?;
     tokio::try_join!(prepare_source(&source), prepare_target(&target))?;
     target.execute_as_root(&["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"]).await?;
-    let (from, to) = (imitate(provider, source.port()).await?, imitate(provider, target.port()).await?);
+    let from = imitate(provider, source.port()).await?;
+    let to = imitate(provider, target.port()).await?;
     let name = provider.to_string();
 
     let without_binlog = Shop::start(to, from, true).await?;

@@ -67,7 +67,8 @@ impl Masters {
             (1..=n).map(|at| (name(at), vec![format!("http://{}", free_addr())])).collect();
         let mut running = BTreeMap::new();
         for (at, (name, urls)) in (1..).zip(&peers) {
-            let (api, peer) = (free_addr(), urls[0].trim_start_matches("http://").to_owned());
+            let api = free_addr();
+            let peer = urls[0].trim_start_matches("http://").to_owned();
             let options = BootOptions {
                 name: name.clone(),
                 master_addr: api.clone(),

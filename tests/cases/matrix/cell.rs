@@ -235,8 +235,10 @@ impl fmt::Display for Trap {
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let by = if self.by_gtid { "gtid" } else { "position" };
-        let (source, target) = (self.source.as_str(), self.target.as_str());
-        let (point, action) = (self.row.point, self.action.as_str());
+        let source = self.source.as_str();
+        let target = self.target.as_str();
+        let point = self.row.point;
+        let action = self.action.as_str();
         write!(f, "{point} {action} in {:?}, {source} to {target} by {by} (seed {})", self.row.scenario, self.seed)
     }
 }
@@ -275,7 +277,8 @@ impl Cell {
 /// All cells, or two cells of each row that differ in every factor. So every pair of values is tested somewhere. These
 /// two are also among all cells, so a cell that failed can be selected by its text.
 pub(crate) fn cells(seed: u64, all: bool) -> Vec<Cell> {
-    let (mut rng, mut others) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut others = StdRng::seed_from_u64(!seed);
     let mut cells = Vec::new();
     for row in ROWS {
         let mask: u8 = rng.random_range(0..16);

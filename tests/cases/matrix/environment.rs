@@ -136,7 +136,8 @@ pub(crate) async fn settle(source: &Server, target: &Server, schema: &str) -> Re
     let wanted = column(source, &last).await?;
     let mut difference = String::new();
     let waited = wait::until("equal rows", SETTLE_LIMIT, || {
-        let (last, wanted) = (last.clone(), wanted.clone());
+        let last = last.clone();
+        let wanted = wanted.clone();
         async move {
             match column(target, &last).await {
                 Ok(found) if found == wanted => {}
@@ -162,7 +163,8 @@ pub(crate) async fn difference_of(source: &Server, target: &Server, schema: &str
     let tables = format!(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = '{schema}' AND table_type = 'BASE TABLE' ORDER BY 1"
     );
-    let (there, here) = (column(source, &tables).await?, column(target, &tables).await?);
+    let there = column(source, &tables).await?;
+    let here = column(target, &tables).await?;
     if there != here {
         return Ok(Some(format!("tables {there:?}, in the target {here:?}")));
     }

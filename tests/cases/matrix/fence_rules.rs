@@ -65,8 +65,10 @@ impl<'a> Trial<'a> {
     /// Creates a table with a key and one without, and starts an owner that replicates them.
     async fn begin(stream: &'a Stream) -> Result<Self> {
         let kind = ServerKind::MariaDb;
-        let (source, target) = (stream.servers.source(kind), stream.servers.target(kind));
-        let (schema, proxy) = ("app".to_owned(), LossyProxy::start(target.port()).await?);
+        let source = stream.servers.source(kind);
+        let target = stream.servers.target(kind);
+        let schema = "app".to_owned();
+        let proxy = LossyProxy::start(target.port()).await?;
         // the tables exist before the task, so if it begins too early, the target refuses nothing
         for server in [source, target] {
             environment::execute(server, &format!("CREATE DATABASE {schema}")).await?;
@@ -76,7 +78,8 @@ impl<'a> Trial<'a> {
         }
         let since = (Since::now(source).await?, Since::now(target).await?);
         let from = environment::end_of_log(source).await?;
-        let (meta, source_id) = (format!("meta_{schema}"), format!("s_{schema}"));
+        let meta = format!("meta_{schema}");
+        let source_id = format!("s_{schema}");
         let texts = Texts {
             source: config::source(&source_id, true, source),
             task: config::task(&config::Task {

@@ -82,7 +82,8 @@ pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()>
 pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Result<()> {
     /// Above the unique values of the clients.
     const FIRST_VALUE: u32 = 1_000_000;
-    let (mut conn, mut rng) = (in_schema(opts.clone(), schema).await?, StdRng::seed_from_u64(seed));
+    let mut conn = in_schema(opts.clone(), schema).await?;
+    let mut rng = StdRng::seed_from_u64(seed);
     for ddl_idx in 0..N_BACKLOG_DDLS {
         for idx in 0..N_TRANSACTIONS_PER_DDL {
             try_transaction(&mut conn, &mut rng, FIRST_VALUE + ddl_idx * N_TRANSACTIONS_PER_DDL + idx).await?;
@@ -97,11 +98,13 @@ pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Resul
 pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Writer {
     let mut clients = Writer::default();
     for writer in 0..N_WRITERS {
-        let (opts, schema) = (opts.clone(), schema.to_owned());
+        let opts = opts.clone();
+        let schema = schema.to_owned();
         clients.add(|control| async move {
             let mut rng = StdRng::seed_from_u64(seed ^ u64::from(writer + 1));
             let mut conn = in_schema(opts, &schema).await?;
-            let (mut n, mut n_left) = (0, N_LAST);
+            let mut n = 0;
+            let mut n_left = N_LAST;
             while n_left > 0 {
                 n_left -= u32::from(control.is_stopped());
                 n += 1;
@@ -112,10 +115,12 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
             conn.disconnect().await.context("a writer ends")
         });
     }
-    let (opts, schema) = (opts.clone(), schema.to_owned());
+    let opts = opts.clone();
+    let schema = schema.to_owned();
     clients.add(|control| async move {
         let mut conn = in_schema(opts, &schema).await?;
-        let (mut n, mut n_left) = (0, N_LAST_DDLS);
+        let mut n = 0;
+        let mut n_left = N_LAST_DDLS;
         while n_left > 0 {
             let is_notified = control.is_stopped();
             if is_notified || ddls_from_start {
@@ -132,9 +137,11 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
 
 /// Adds a client that changes rows all over the table `big`, and moves them between its chunks.
 pub(crate) fn move_rows(clients: &mut Writer, opts: &Opts, schema: &str, seed: u64) {
-    let (opts, schema) = (opts.clone(), schema.to_owned());
+    let opts = opts.clone();
+    let schema = schema.to_owned();
     clients.add(|control| async move {
-        let (mut conn, mut rng) = (in_schema(opts, &schema).await?, StdRng::seed_from_u64(seed));
+        let mut conn = in_schema(opts, &schema).await?;
+        let mut rng = StdRng::seed_from_u64(seed);
         for n in (0..u32::MAX).take_while(|_| !control.is_stopped()) {
             let [from, to] = [(); 2].map(|()| rng.random_range(0..N_ROWS_IN_ROUNDS));
             conn.query_drop(format!("DELETE FROM big WHERE id = {to}")).await?;
@@ -163,7 +170,8 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::
         conn.query_drop("BEGIN").await?;
     }
     for _ in 0..n_statements {
-        let (k, a) = (rng.random_range(0..40), rng.random_range(0..5));
+        let k = rng.random_range(0..40);
+        let a = rng.random_range(0..5);
         let sql = match rng.random_range(0..12) {
             0 | 1 => {
                 format!("INSERT INTO k VALUES ({k}, {n}, {n}, 'row {n} ä') ON DUPLICATE KEY UPDATE v = v + 1, u = {n}")

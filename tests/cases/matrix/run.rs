@@ -195,7 +195,8 @@ impl<'a> Run<'a> {
             }
             Scenario::TableCopy => {
                 self.wait_rows().await?;
-                let (dmctl, task) = (self.stream.cluster.dmctl(), self.schema.clone());
+                let dmctl = self.stream.cluster.dmctl();
+                let task = self.schema.clone();
                 // The owner may reach its fail point before it answers.
                 tokio::spawn(async move { dmctl.run(&["table", "copy", &task, &format!("{task}.big")]).await });
             }

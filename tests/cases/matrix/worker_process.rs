@@ -61,7 +61,8 @@ impl Life {
     pub(crate) async fn hit(&mut self) -> Result<Action> {
         let trap = self.traps.get(self.n_hit).context("another trap")?.clone();
         let line = trap.to_string();
-        let (marks, n_hit) = (&self.marks, self.n_hit);
+        let marks = &self.marks;
+        let n_hit = self.n_hit;
         let what = format!("{line} to strike");
         let waited = wait::until(&what, HIT_LIMIT, || async {
             let text = fs::read_to_string(marks).unwrap_or_default();

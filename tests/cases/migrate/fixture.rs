@@ -126,7 +126,8 @@ impl Run {
     }
 
     pub(crate) fn exits(mut self, code: i32, text: &str) -> Result<String> {
-        let (found, output) = (self.0.wait_exit(LIMIT)?, self.output());
+        let found = self.0.wait_exit(LIMIT)?;
+        let output = self.output();
         ensure!(found == Some(code) && output.contains(text), "expected {code} and `{text}`, got {found:?}:\n{output}");
         Ok(output)
     }

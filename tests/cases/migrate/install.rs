@@ -21,7 +21,8 @@ const SCRIPT: &str = r#"
 
 #[tokio::test]
 async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
-    let (folder, dmctl) = (tempfile::tempdir()?, binary("dmctl")?);
+    let folder = tempfile::tempdir()?;
+    let dmctl = binary("dmctl")?;
     let run = Command::new("unshare")
         .args(["--map-root-user", "--net", "--mount", "--pid", "--kill-child", "sh", "-ec", SCRIPT, "sh"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/install.sh"))

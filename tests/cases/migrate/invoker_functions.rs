@@ -46,7 +46,8 @@ async fn n_stolen(server: &Server) -> Result<u64> {
 
 #[tokio::test]
 async fn the_printed_grants_move_the_function_and_its_view_without_running_it() -> Result<()> {
-    let (shop, line) = (attacked_shop().await?, "mysql://mover@SRC/shop mysql://mover@DST");
+    let shop = attacked_shop().await?;
+    let line = "mysql://mover@SRC/shop mysql://mover@DST";
     let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
     ensure!(!output.contains("EXECUTE"), "{output}");
     run_printed(&shop, &output).await?;
@@ -91,7 +92,8 @@ async fn every_way_to_alter_the_function_is_found_or_reported_as_unknown() -> Re
         "GRANT EXECUTE ON shop.* TO blind",
     ];
     server.execute_as_root(&setup).await?;
-    let (root, blind) = (server.config_as("root", ""), server.config_as("blind", ""));
+    let root = server.config_as("root", "");
+    let blind = server.config_as("blind", "");
     let error = Inspector::connect(&blind).await.err().context("an account that cannot read the grants")?;
     ensure!(error.code().number == 61371, "{error}");
     for (privilege, holder) in [

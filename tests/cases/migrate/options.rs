@@ -76,7 +76,8 @@ async fn four_shards_become_one_table() -> Result<()> {
         anyhow::Ok(())
     };
     on_shards("CREATE DATABASE s_#; CREATE TABLE s_#.t_# (id INT PRIMARY KEY); INSERT INTO s_#.t_# VALUES (#)").await?;
-    let (url, rest) = (second.root_dsn(), "DST --merge s_*.t_*=merged.t");
+    let url = second.root_dsn();
+    let rest = "DST --merge s_*.t_*=merged.t";
     let run = shop.migrate(&format!("SRC {url} {rest}"))?.prints("In sync").await?;
     on_shards("ALTER TABLE s_#.t_# ADD n INT; INSERT INTO s_#.t_# VALUES (1#, #)").await?;
     let merged = || async {
@@ -122,7 +123,8 @@ async fn printed_files_run_in_a_cluster() -> Result<()> {
 #[tokio::test]
 async fn each_ssl_mode_verifies_what_it_promises() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (authority, stranger) = (Authority::create(folder.path(), "ca")?, Authority::create(folder.path(), "other")?);
+    let authority = Authority::create(folder.path(), "ca")?;
+    let stranger = Authority::create(folder.path(), "other")?;
     let signed = authority.sign("server", &["somebody.example"])?;
     let options = ServerOptions::default()
         .with(format!("--ssl-cert={}", signed.cert.display()))

@@ -54,8 +54,8 @@ async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
     set_password(&shop, "s3cret").await?;
     let gate = Gate::close_to_table(&shop.target, "shop", "log").await?;
     let arguments = shop.arguments("mysql://app@SRC/shop DST --state-dir state");
-    let (command, screen) =
-        (format!("tty >tty; exec '{}' {arguments}", binary("dmctl")?.display()), shop.folder().join("screen"));
+    let command = format!("tty >tty; exec '{}' {arguments}", binary("dmctl")?.display());
+    let screen = shop.folder().join("screen");
     let mut terminal = Command::new("script")
         .args(["-qefc", &command, "/dev/null"])
         .envs([("TERM", "xterm"), ("DM_MASTER_ADDR", "")])

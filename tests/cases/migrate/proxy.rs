@@ -30,7 +30,8 @@ fn printed_command(run: &Run, part: &str, port: u16) -> Result<Vec<String>> {
 
 #[tokio::test]
 async fn the_printed_proxy_outlives_dmctl_and_moves_a_session() -> Result<()> {
-    let (shop, port) = (Shop::start().await?, free_port()?);
+    let shop = Shop::start().await?;
+    let port = free_port()?;
     shop.add_application().await?;
     let run = shop.migrate("SRC/shop DST")?.prints("dm-proxy --").await?;
     let args = printed_command(&run, "--token-file /", port)?;
@@ -58,7 +59,8 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
     let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MySql, ServerOptions::default()).await?;
     let account = ["CREATE USER web IDENTIFIED BY 'secret'", "GRANT SELECT, INSERT ON shop.* TO web"];
     tokio::try_join!(shop.source.execute_as_root(&account), shop.target.execute_as_root(&account))?;
-    let (port, addr) = (free_port()?, format!("127.0.0.1:{}", free_port()?));
+    let port = free_port()?;
+    let addr = format!("127.0.0.1:{}", free_port()?);
     shop.refuses(&format!("SRC/shop DST --proxy-addr 0.0.0.0:{port}"), "on its own host")?;
     let line = format!("SRC/shop DST --proxy-addr {addr}");
     let run = shop.migrate(&line)?.prints("The target lacks mysql_native_password").await?;
@@ -112,7 +114,8 @@ async fn no_proxy_forwards_to_a_replica() -> Result<()> {
         format!("--listen={}", free_port()?),
     ];
     let mut proxy = Process::start(shop.folder(), "proxy", "dm-proxy", &args, &[("DM_PROXY_TOKEN".to_owned(), token)])?;
-    let (code, log) = (proxy.wait_exit(LIMIT)?, proxy.log_tail(20));
+    let code = proxy.wait_exit(LIMIT)?;
+    let log = proxy.log_tail(20);
     ensure!(code == Some(1) && log.contains("is a replica"), "{log}");
     run.stop(Signal::SIGINT).await
 }

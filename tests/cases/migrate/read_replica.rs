@@ -48,7 +48,8 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
     }
     let validated = "Validated    3 of 3 tables, no differences";
     let _run = shop.migrate(&format!("{line},validate"))?.prints(validated).await?;
-    let (of_primary, of_replica) = (reads(&shop.source).await?, reads(&replica).await?);
+    let of_primary = reads(&shop.source).await?;
+    let of_replica = reads(&replica).await?;
     ensure!(of_primary.is_empty(), "{of_primary:#?}");
     ensure!(["CONSISTENT SNAPSHOT", "`big`"].iter().all(|it| of_replica.concat().contains(it)), "{of_replica:#?}");
     shop.same("big").await?;
@@ -91,7 +92,8 @@ async fn a_mysql_primary_is_neither_scanned_nor_locked() -> Result<()> {
 /// In the table without a key, a view at a wrong position loses or repeats rows.
 async fn a_lagging_replica_is_awaited_under_writes(kind: ServerKind) -> Result<()> {
     let (shop, replica, line) = start(kind).await?;
-    let (mut obstacle, is_done) = (replica.root().await?, Cell::new(false));
+    let mut obstacle = replica.root().await?;
+    let is_done = Cell::new(false);
     obstacle.query_drop("LOCK TABLES shop.users READ").await?;
     shop.source.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     let run = shop.migrate(&line)?.prints("the read replica lags").await?;
@@ -126,7 +128,9 @@ async fn a_lagging_mysql_is_awaited_under_writes() -> Result<()> {
 }
 
 async fn start_task(shop: &Shop, name: &str, keys: &str) -> Result<()> {
-    let (file, dir, port) = (shop.folder().join("task.yaml"), shop.folder().join("dump"), shop.target.port());
+    let file = shop.folder().join("task.yaml");
+    let dir = shop.folder().join("dump");
+    let port = shop.target.port();
     let task = format!(
         "name: {name}\n{keys}\ntarget-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
          mysql-instances: [{{source-id: shop-1, block-allow-list: b, loader: {{dir: {dir:?}}}, \

@@ -46,7 +46,8 @@ async fn close(mut terminal: Run) -> Result<()> {
 }
 
 async fn is_cancelled(shop: &Shop, mut cutover: Process, locker: Conn) -> Result<()> {
-    let (code, output) = (cutover.wait_exit(LIMIT)?, cutover.log_tail(usize::MAX));
+    let code = cutover.wait_exit(LIMIT)?;
+    let output = cutover.log_tail(usize::MAX);
     ensure!(code == Some(1) && output.contains("was cancelled") && !is_blocked(shop).await?, "{code:?}: {output}");
     Ok(locker.disconnect().await?)
 }

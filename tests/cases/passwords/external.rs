@@ -87,7 +87,8 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
     let answer = create("password_env", "DM_SHOP").await?;
     ensure!(answer["password_env"] == "DM_SHOP", "{answer}");
 
-    let (port, file) = (shop.pair.target.port(), shop.password_file());
+    let port = shop.pair.target.port();
+    let file = shop.password_file();
     let task = json!({
         "name": "shop", "task_mode": "all", "on_duplicate": "error", "enhance_online_schema_change": false,
         "target_config": {"host": "127.0.0.1", "port": port, "user": "app", "password_file": file},
@@ -106,7 +107,8 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
 async fn migrate_uses_a_rotating_token_and_a_variable() -> Result<()> {
     let [first, second] = ["s3cret&1", "s3cret&2"].map(|part| part.repeat(128));
     let shop = Shop::start(&first).await?;
-    let (folder, file) = (shop.folder.path(), shop.password_file());
+    let folder = shop.folder.path();
+    let file = shop.password_file();
     let mut gateway = TokenGateway::start(folder, shop.pair.source.port()).await?;
     let tls = format!("ssl-mode=VERIFY_IDENTITY&ssl-ca={}", gateway.ca.display());
     let port = loop {

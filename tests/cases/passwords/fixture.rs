@@ -33,7 +33,8 @@ impl Shop {
     }
 
     pub(crate) fn rotate_file(&self, password: &str) -> Result<()> {
-        let (volume, version) = (self.volume.path(), format!("..{}", rand::random::<u64>()));
+        let volume = self.volume.path();
+        let version = format!("..{}", rand::random::<u64>());
         fs::create_dir(volume.join(&version))?;
         fs::write(volume.join(&version).join("password"), format!("{password}\n"))?;
         symlink(version, volume.join("..data_tmp"))?;

@@ -35,10 +35,12 @@ impl TokenGateway {
     pub(crate) async fn start(folder: &Path, server_port: u16) -> Result<Self> {
         let authority = Authority::create(folder, "ca")?;
         let signed = authority.sign("gateway", &["127.0.0.1"])?;
-        let (cert, key) = (CertificateDer::from_pem_file(signed.cert)?, PrivateKeyDer::from_pem_file(signed.key)?);
+        let cert = CertificateDer::from_pem_file(signed.cert)?;
+        let key = PrivateKeyDer::from_pem_file(signed.key)?;
         let tls = Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?);
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, (tx, answers)) = (listener.local_addr()?.port(), unbounded_channel());
+        let port = listener.local_addr()?.port();
+        let (tx, answers) = unbounded_channel();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(greet(client, server_port, Arc::clone(&tls).into(), tx.clone()));

@@ -37,10 +37,13 @@ pub(crate) struct Application {
 impl Application {
     /// One client of each style for each proxy. Only one application may run on a `Shop`.
     pub(crate) fn start(proxies: &[&Proxy]) -> Self {
-        let (mut clients, mut ports, stop) = (JoinSet::new(), Vec::new(), CancellationToken::new());
+        let mut clients = JoinSet::new();
+        let mut ports = Vec::new();
+        let stop = CancellationToken::new();
         for proxy in proxies {
             for style in [Style::Text, Style::Prepared, Style::Autocommit, Style::Reconnecting] {
-                let (opts, (port, seen)) = (proxy.opts_as("app", PASSWORD).db_name(Some("shop")), watch::channel(0));
+                let opts = proxy.opts_as("app", PASSWORD).db_name(Some("shop"));
+                let (port, seen) = watch::channel(0);
                 let client = write(opts, ports.len(), style, port, stop.clone());
                 clients.spawn(async move { client.await.with_context(|| format!("client {style:?}")) });
                 ports.push(seen);
@@ -91,7 +94,9 @@ async fn write(
 ) -> Result<u64> {
     const STATE: &str = "SELECT n, LAST_INSERT_ID(), @@time_zone, @@port FROM totals WHERE client = @client";
     let opts = opts.init(vec![format!("SET @client = {client}, time_zone = '+03:00'")]);
-    let (mut conn, mut pace, mut n) = (Conn::new(opts.clone()).await?, interval(PACE), 0);
+    let mut conn = Conn::new(opts.clone()).await?;
+    let mut pace = interval(PACE);
+    let mut n = 0;
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     conn.query_drop("INSERT INTO totals VALUES (@client, 0)").await?;
     while !stop.is_cancelled() {

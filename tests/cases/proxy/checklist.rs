@@ -44,7 +44,8 @@ async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked(
     ] {
         let direct = || Conn::new(from.opts_as("app", PASSWORD));
         // In a rollback, this one cannot log in to the other side before the commit point.
-        let (mut newcomer, mut bypasser) = (connect(&proxy).await?, direct().await?);
+        let mut newcomer = connect(&proxy).await?;
+        let mut bypasser = direct().await?;
         bypasser.query_drop(format!("{WRITE}; BEGIN; {WRITE}")).await?;
         let report = shop.move_application(arguments).await?;
         let named = format!(": connection {} of app from ", bypasser.id());
@@ -70,7 +71,8 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
     shop.target.execute_as_root(&["CREATE USER shut IDENTIFIED BY 'x' ACCOUNT LOCK"]).await?;
     let proxy = shop.proxy("a").await?;
     let _strangers = tokio::try_join!(Conn::new(proxy.opts_as("lone", "x")), Conn::new(proxy.opts_as("shut", "x")))?;
-    let (mut sessions, mut names) = (Vec::new(), Vec::new());
+    let mut sessions = Vec::new();
+    let mut names = Vec::new();
     for sql in [
         "SELECT * FROM crm.leads",
         "CREATE TEMPORARY TABLE cart (id INT)",
@@ -100,7 +102,8 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
 async fn a_session_that_would_lose_tls_blocks() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let signed = Authority::create(folder.path(), "databases")?.sign("server", &["127.0.0.1"])?;
-    let (cert, key) = (signed.cert.display(), signed.key.display());
+    let cert = signed.cert.display();
+    let key = signed.key.display();
     let with_tls = ServerOptions::default().with(format!("--ssl-cert={cert}")).with(format!("--ssl-key={key}"));
     let (source, target) = tokio::try_join!(
         Server::start(ServerKind::MariaDb, with_tls),
@@ -109,7 +112,8 @@ async fn a_session_that_would_lose_tls_blocks() -> Result<()> {
     let shop = Shop::on(source, target, 1).await?;
     let proxy = shop.proxy("a").await?;
     let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
-    let (_plain, encrypted) = (connect(&proxy).await?, Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(tls)).await?);
+    let _plain = connect(&proxy).await?;
+    let encrypted = Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(tls)).await?;
     let report = shop.json("cutover shop --dry-run").await?;
     ensure!(report.to_string().contains("1 of 2 sessions can move"), "{report}");
     finds(&report, &[(61950, "blocks", &format!("(connection {}) would continue without TLS", encrypted.id()))])

@@ -52,7 +52,8 @@ async fn from_mysql_on_its_own_tidb() -> Result<()> {
 async fn notice_nothing(source: Version, target: Version, n_cutovers: usize, flags: &str) -> Result<()> {
     let got = Command::new("sh").arg(format!("{SCRIPTS}/get.sh")).output().await?;
     ensure!(got.status.success(), "cannot install the clients: {}", String::from_utf8_lossy(&got.stderr));
-    let (installed, folder) = (String::from_utf8(got.stdout)?, tempfile::tempdir()?);
+    let installed = String::from_utf8(got.stdout)?;
+    let folder = tempfile::tempdir()?;
     let has_local_state = (source, target) == (MYSQL, MARIADB);
     let launcher = Launcher { has_local_state, installed: installed.trim(), folder: folder.path() };
     let signed = create_certificates(folder.path())?;
@@ -61,7 +62,8 @@ async fn notice_nothing(source: Version, target: Version, n_cutovers: usize, fla
     // Only a change of the authentication plugin needs the file.
     let passwords = format!("app:{PASSWORD}\nsecure:{PASSWORD}");
     fs::write(shop.folder.path().join("passwords"), if source.kind == target.kind { "" } else { &passwords })?;
-    let (cert, key) = (signed.cert.to_string_lossy(), signed.key.to_string_lossy());
+    let cert = signed.cert.to_string_lossy();
+    let key = signed.key.to_string_lossy();
     let own = ["--password-file", "passwords", "--listen-ssl-cert", &cert, "--listen-ssl-key", &key];
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &own).await?;
     let mut clients = launcher.start_all(&shop.source, proxy.port).await?;
@@ -95,8 +97,9 @@ fn create_certificates(folder: &Path) -> Result<Signed> {
 
 /// The account `secure` proves TLS on both sides, because the proxy encrypts only for clients that do.
 async fn start_server(version: Version, id: u32, signed: &Signed) -> Result<Server> {
-    let (options, cert, key) =
-        (ServerOptions::default().with_server_id(id), signed.cert.display(), signed.key.display());
+    let options = ServerOptions::default().with_server_id(id);
+    let cert = signed.cert.display();
+    let key = signed.key.display();
     let options = if version == Version::TIDB {
         let file = signed.cert.with_file_name("tidb.toml");
         fs::write(&file, format!("[security]\nssl-cert = '{cert}'\nssl-key = '{key}'\n"))?;
@@ -127,7 +130,8 @@ impl Launcher<'_> {
         let mut clients = Vec::new();
         for name in NAMES {
             for (prepared, tls) in [("", ""), ("", "-tls"), ("-prepared", ""), ("-prepared", "-tls")] {
-                let (id, account) = (clients.len(), if tls.is_empty() { "app" } else { "secure" });
+                let id = clients.len();
+                let account = if tls.is_empty() { "app" } else { "secure" };
                 source.execute(&[&format!("INSERT INTO shop.totals VALUES ({id}, 0)")]).await?;
                 let env = format!(
                     "PORT={port} ACCOUNT={account} MYSQL_PWD={PASSWORD} CLIENT={id} PREPARED={prepared} TLS={tls}"
@@ -141,7 +145,8 @@ impl Launcher<'_> {
     }
 
     fn start(&self, name: &str, args: &[&str], env: &str) -> Result<Process> {
-        let (installed, script) = (format!("INSTALLED={}", self.installed), format!("{SCRIPTS}/run.sh"));
+        let installed = format!("INSTALLED={}", self.installed);
+        let script = format!("{SCRIPTS}/run.sh");
         let env = format!("{env} LOCAL_STATE={}", self.has_local_state);
         let words = env.split(' ').chain([installed.as_str(), "bash", &script]).chain(args.iter().copied());
         Process::start(self.folder, name, "/usr/bin/env", &words.map(str::to_owned).collect::<Vec<_>>(), &[])

@@ -10,7 +10,8 @@ use crate::proxy::{
 };
 
 async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<()> {
-    let (mut application, mut idle) = (Application::start(proxies), connect(proxies[0]).await?);
+    let mut application = Application::start(proxies);
+    let mut idle = connect(proxies[0]).await?;
     application.writes_to(&shop.source).await?;
     let there = ("cutover", &shop.source, &shop.target);
     for (verb, from, to) in [there, ("rollback", &shop.target, &shop.source), there] {

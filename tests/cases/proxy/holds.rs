@@ -27,7 +27,8 @@ async fn wait_status(shop: &Shop, holds: impl Fn(&Value) -> bool) -> Result<()> 
 async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_closed() -> Result<()> {
     let shop = Shop::start().await?;
     let (a, b) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"))?;
-    let (mut application, mut slow) = (Application::start(&[&a]), connect(&b).await?);
+    let mut application = Application::start(&[&a]);
+    let mut slow = connect(&b).await?;
     slow.query_drop("BEGIN; INSERT INTO totals VALUES (-1, 1); DELETE FROM totals WHERE client = -1").await?;
     let commit = async {
         let names_it = |it: &Value| it["waitingFor"].to_string().contains("dm-proxy b: app from 127.0.0.1");
@@ -43,7 +44,8 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
     let report = shop.json("rollback shop --accept-items=proxies --max-hold 100ms --max-downtime 1s").await?;
     ensure!(report["cutover"]["cause"] == "timed-out", "{report}");
     let report = shop.json("rollback shop --accept-items=proxies --max-hold 300ms --max-downtime 90s").await?;
-    let (failed, finding) = (&report["cutover"], &report["cutover"]["findings"][0]);
+    let failed = &report["cutover"];
+    let finding = &report["cutover"]["findings"][0];
     ensure!(failed["holds"] == 3 && finding["code"] == 61951, "{report}");
     ensure!(finding["msg"].to_string().contains("the temporary table shop.cart"), "{report}");
     slow.query_drop("SELECT * FROM cart").await?;
@@ -92,11 +94,13 @@ async fn detached_xa_transactions_and_a_statement_on_a_view_move() -> Result<()>
     let mut conn = connect(&proxy).await?;
     let count = conn.prep("SELECT n FROM sums").await?;
     let application = async {
-        let (mut pace, mut n_rows) = (interval(Duration::from_millis(50)), 0_u64);
+        let mut pace = interval(Duration::from_millis(50));
+        let mut n_rows = 0_u64;
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !is_on(&mut conn, &shop.target).await? {
             n_rows += 1;
-            let (xid, insert) = (format!("'x{n_rows}'"), "INSERT INTO orders (n) VALUES (1)");
+            let xid = format!("'x{n_rows}'");
+            let insert = "INSERT INTO orders (n) VALUES (1)";
             conn.query_drop(format!("XA START {xid}; {insert}; XA END {xid}; XA PREPARE {xid}")).await?;
             // So the hold nearly always begins between the two phases.
             pace.tick().await;

@@ -41,7 +41,8 @@ async fn it_follows_the_leader_and_outlives_the_task_and_the_masters() -> Result
 async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
     let shop = Shop::start().await?;
     let mut proxy = shop.proxy("a").await?;
-    let (mut busy, mut idle) = (connect(&proxy).await?, connect(&proxy).await?);
+    let mut busy = connect(&proxy).await?;
+    let mut idle = connect(&proxy).await?;
     busy.query_drop("BEGIN; INSERT INTO totals VALUES (1, 1)").await?;
     proxy.process.signal(Signal::SIGINT)?;
     proxy.wait_for("/readyz", "shutting down").await?;
@@ -62,7 +63,8 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
 async fn a_silent_proxy_blocks_the_cutover_until_an_operator_removes_it() -> Result<()> {
     let shop = Shop::start().await?;
     let (heard, frozen) = tokio::try_join!(shop.proxy("heard"), shop.proxy("frozen"))?;
-    let (mut application, mut stale) = (Application::start(&[&heard]), connect(&frozen).await?);
+    let mut application = Application::start(&[&heard]);
+    let mut stale = connect(&frozen).await?;
     ensure!(shop.json("offline-member --proxy --name frozen").await?["result"] == false);
     frozen.process.signal(Signal::SIGSTOP)?;
     shop.wait_proxies(&["frozen silent", "heard forwarding source"]).await?;

@@ -73,7 +73,8 @@ async fn a_second_process_takes_over_without_a_refused_connection() -> Result<()
     let mut proxy = shop.proxy("a").await?;
     let mut locker = connect(&proxy).await?;
     locker.query_drop("DO GET_LOCK('cron', 0)").await?;
-    let (mut old, is_over) = (proxy.replace()?, Cell::new(false));
+    let mut old = proxy.replace()?;
+    let is_over = Cell::new(false);
     let visitors = async {
         while !is_over.get() {
             let mut visitor = connect(&proxy).await?;
@@ -104,7 +105,8 @@ async fn a_new_cluster_moves_the_sessions_of_the_former_cluster() -> Result<()> 
     let mut shop = Shop::start().await?;
     let proxy = shop.proxy("a").await?;
     let mut session = connect(&proxy).await?;
-    let (worker, master) = (shop.cluster.worker_names().remove(0), kill_master(&mut shop)?);
+    let worker = shop.cluster.worker_names().remove(0);
+    let master = kill_master(&mut shop)?;
     shop.cluster.process(&worker)?.kill()?;
     std::fs::remove_dir_all(shop.cluster.folder().join(format!("{master}.data")))?;
     shop.target.execute_as_root(&["DROP DATABASE dm_meta", "DROP DATABASE shop"]).await?;

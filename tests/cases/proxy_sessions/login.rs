@@ -155,7 +155,8 @@ async fn plugins_differ_between_mariadb_and_mysql() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn both_plugins_move_from_mysql_into_tidb_and_back() -> Result<()> {
     let certificates = Certificates::new()?;
-    let (mysql, tidb) = (certificates.start(Version::MYSQL_8_4).await?, certificates.start(Version::TIDB).await?);
+    let mysql = certificates.start(Version::MYSQL_8_4).await?;
+    let tidb = certificates.start(Version::TIDB).await?;
     mysql.execute_as_root(&[SHA2, NATIVE]).await?;
     tidb.execute_as_root(&[SHA2, NATIVE]).await?;
     for (from, to) in [(&mysql, &tidb), (&tidb, &mysql)] {

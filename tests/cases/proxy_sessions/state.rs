@@ -25,7 +25,8 @@ async fn programs(source: &Server) -> Result<Programs> {
 }
 
 async fn check(source: &Server, target: &Server) -> Result<()> {
-    let (ports, stored) = ([source.port(), target.port()], programs(source).await?);
+    let ports = [source.port(), target.port()];
+    let stored = programs(source).await?;
     spawn_blocking(move || stories::play_all(ports, &stored).and_then(|()| moves::check_all(ports))).await??;
     spawn_blocking(move || capabilities::check_all(ports)).await??;
     source.execute_as_root(&["SET GLOBAL init_connect = 'SET time_zone = ''+05:00'', @tenant = 7'"]).await?;

@@ -117,8 +117,8 @@ impl Fixture {
     /// Waits until the relay log has stored the whole binlog.
     pub(crate) async fn stored(&self) -> Result<()> {
         self.until("the relay log is complete", async || {
-            let (stored, end) =
-                (self.status("/relayStatus/relayBinlog").await?, self.pair.source_end().await?.position);
+            let stored = self.status("/relayStatus/relayBinlog").await?;
+            let end = self.pair.source_end().await?.position;
             ensure!(stored == end.to_string(), "{stored} is not {end}");
             Ok(())
         })

@@ -95,7 +95,8 @@ async fn damage_is_bypassed_or_named() -> Result<()> {
         it.ok("pause-task t").await?;
         it.write().await?;
         it.stored().await?;
-        let (path, at) = (it.path().await?, it.pair.source_end().await?.position);
+        let path = it.path().await?;
+        let at = it.pair.source_end().await?.position;
         it.write().await?;
         if is_purged {
             it.expire().await?
@@ -170,7 +171,8 @@ async fn a_source_failover_of_mysql() -> Result<()> {
 #[tokio::test]
 async fn a_running_task_follows_a_source_failover() -> Result<()> {
     let mut it = Fixture::mariadb(1).await?;
-    let (standby, proxy) = (replica::start(&it.pair.source).await?, Middleman::start(it.pair.source.port()).await?);
+    let standby = replica::start(&it.pair.source).await?;
+    let proxy = Middleman::start(it.pair.source.port()).await?;
     it.pair.source_port = Some(proxy.port());
     it.start(ENABLED).await?;
     it.says("query-status t", "\"local\"").await?;
@@ -214,7 +216,8 @@ async fn a_large_file_is_written_and_read() -> Result<()> {
     it.start(ENABLED).await?;
     it.ok("pause-task t").await?;
     it.stored().await?;
-    let (path, insert) = (it.path().await?, "INSERT INTO shop.log VALUES (UUID())");
+    let path = it.path().await?;
+    let insert = "INSERT INTO shop.log VALUES (UUID())";
     let end = large_binlog::write_transaction(&it.pair.source, insert, insert).await?;
     it.stored().await?;
     it.ok("pause-relay -s one").await?;

@@ -118,7 +118,8 @@ impl LongCopy {
         let (n_writes, n_events) = Box::pin(self.write_until_the_end()).await?;
         let n_rounds = self.n_rounds();
         Box::pin(self.finish()).await?;
-        let (second, last) = (self.median_memory(1)?, self.median_memory(3)?);
+        let second = self.median_memory(1)?;
+        let last = self.median_memory(3)?;
         // Each further epoch is a restart of the subtask, which frees what it may have leaked.
         let n_epochs = self.pair.target.number("SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_snapshot_chunk").await?;
         println!(
@@ -141,7 +142,9 @@ impl LongCopy {
 
     /// Returns the numbers of writes and of events.
     async fn write_until_the_end(&mut self) -> Result<(u64, u32)> {
-        let (mut n_writes, mut n_events, mut n_bad_reports) = (0, 0, 0);
+        let mut n_writes = 0;
+        let mut n_events = 0;
+        let mut n_bad_reports = 0;
         let mut next_report = Duration::ZERO;
         let mut ticks = interval(WRITE_PAUSE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -171,7 +174,8 @@ impl LongCopy {
 
     /// Prints the progress, and returns whether the task runs.
     async fn report(&self, memory: u64) -> Result<bool> {
-        let (seconds, n_rounds) = (self.started_at.elapsed().as_secs(), self.n_rounds());
+        let seconds = self.started_at.elapsed().as_secs();
+        let n_rounds = self.n_rounds();
         // The meta tables may not exist yet.
         let n_rows = self.n_rows().await.unwrap_or_default();
         println!("{seconds:>6} s: {n_rounds} rounds, {n_rows} rows, {memory} KiB");
@@ -189,7 +193,8 @@ impl LongCopy {
 
     /// Lifts the throttle, and waits until the target has everything.
     async fn finish(&self) -> Result<()> {
-        let (dmctl, pause) = (self.cluster.dmctl(), Duration::from_secs(2));
+        let dmctl = self.cluster.dmctl();
+        let pause = Duration::from_secs(2);
         wait::until_every(pause, "the throttle to be lifted", END_LIMIT, || async {
             dmctl.ok(&["throttle", "t", "--copy-rows-per-second", "0"]).await.map(Some)
         })

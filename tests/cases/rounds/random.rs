@@ -74,13 +74,14 @@ async fn copies_end_equal_from_mysql_into_tidb() -> Result<()> {
 }
 
 async fn campaign(source: ServerKind, target: Version) -> Result<()> {
-    let (first, n_copies) =
-        (number_from_env("DM_SEED")?.unwrap_or(0), number_from_env("DM_COPIES")?.unwrap_or(N_COPIES));
+    let first = number_from_env("DM_SEED")?.unwrap_or(0);
+    let n_copies = number_from_env("DM_COPIES")?.unwrap_or(N_COPIES);
     let without = std::env::var("DM_WITHOUT").unwrap_or_default();
     let mut events = Event::ALL.to_vec();
     events.retain(|event| !without.split(',').any(|name| name == format!("{event:?}")));
 
-    let (mut tally, mut failures) = (Tally::default(), Vec::new());
+    let mut tally = Tally::default();
+    let mut failures = Vec::new();
     for seed in first..first + n_copies {
         println!("seed {seed}, {} to {target}", Version::from(source));
         let pair = Box::pin(servers(source, target, seed % 4 < 2, &[])).await?;
@@ -194,7 +195,8 @@ impl RandomCopy<'_> {
     /// Starts a worker, and changes the source while it copies.
     async fn work(&mut self, views: Views, rate: u32) -> Result<Run> {
         let age = if views == Views::Short { "300ms" } else { "10m" };
-        let (n_threads, n_rows) = (self.random.random_range(1..5_u32), self.random.random_range(50..700_u32));
+        let n_threads = self.random.random_range(1..5_u32);
+        let n_rows = self.random.random_range(50..700_u32);
         self.pair.instance = format!(
             "mydumper: {{threads: {n_threads}, rows: {n_rows}, max-view-age: {age}}}, loader: {{defer-indexes: always}}"
         );
@@ -261,7 +263,8 @@ impl RandomCopy<'_> {
 
     /// Waits for the end of the copy. Once it has begun the growing table, that gains more rows than each round copies.
     async fn outgrow(&mut self, run: &Run) -> Result<()> {
-        let (table, since) = (self.schema.growing_table().to_owned(), Instant::now());
+        let table = self.schema.growing_table().to_owned();
+        let since = Instant::now();
         let has_begun = format!("SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'");
         self.until_or_complete(run, &has_begun).await?;
         while !is_complete(run) {
@@ -280,7 +283,8 @@ impl RandomCopy<'_> {
         const INDEXES: &str =
             "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND index_name = 'v'";
         self.pair.settle_same(run, &["app"]).await?;
-        let (wanted, found) = (self.pair.source.number(INDEXES).await?, self.pair.target.number(INDEXES).await?);
+        let wanted = self.pair.source.number(INDEXES).await?;
+        let found = self.pair.target.number(INDEXES).await?;
         ensure!(found == wanted, "only {found} of {wanted} tables have their secondary index");
         ensure_healthy(run)
     }

@@ -166,7 +166,8 @@ impl Schema {
     }
 
     fn statements(&mut self, event: Event, at: usize) -> Vec<String> {
-        let (name, new) = (self.tables[at].name.clone(), self.new_name());
+        let name = self.tables[at].name.clone();
+        let new = self.new_name();
         let number = self.random.random_range(0..self.tables[at].n_rows);
         match event {
             // A server may refuse to exchange a partition after an instant ADD COLUMN.

@@ -30,7 +30,9 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
             format!("INSERT INTO {table} VALUES (1, '{TEXT}', '{TEXT}')"),
         ]
     };
-    let (mut before, mut after, mut schemas) = (Vec::new(), Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
+    let mut schemas = Vec::new();
     for (name, other) in names.iter().zip(names.iter().cycle().skip(1)) {
         before.push(format!("CREATE DATABASE schema_{name} CHARSET {name}"));
         before.extend(create(format!("schema_{name}.copied"), other, ""));
@@ -95,7 +97,8 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
         {
             for (code, text) in characters(&mut conn, &name, n_bytes).await? {
                 let bytes = &code.to_be_bytes()[(code.leading_zeros() as usize / 8).min(3)..];
-                let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+                let mut ours = Vec::new();
+                let mut theirs = Vec::new();
                 Charset::parse(&name, Dialect::TiDb).write(&[bytes, b"a", bytes].concat(), &mut ours);
                 push_quoted(&mut theirs, &format!("{text}a{text}"));
                 wrong.extend(text.chars().filter(|_| ours != theirs).map(|it| ((name.clone(), code), it.into())));

@@ -34,7 +34,8 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
         conn.query_drop("CREATE DATABASE app; USE app").await?;
     }
     let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
-    let (mut n_compared, mut differences) = (0, Vec::new());
+    let mut n_compared = 0;
+    let mut differences = Vec::new();
     'pairs: for ((from, values), (to, _)) in types().flat_map(|from| types().map(move |to| (from, to))) {
         let create = format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
         let alter = format!("ALTER TABLE t MODIFY c {to}, ALGORITHM = COPY");
@@ -69,11 +70,12 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
     let pair = Pair::start(Version::MYSQL_9_7, Version::TIDB, false).await?;
-    let (translator, mut runners) = (translator(&pair).await?, tokio::task::JoinSet::new());
+    let translator = translator(&pair).await?;
+    let mut runners = tokio::task::JoinSet::new();
     let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
     for (number, (from, values)) in types().enumerate() {
-        let (translator, mut conns) =
-            (translator.clone(), [pair.source.session().await?, pair.target.session().await?]);
+        let translator = translator.clone();
+        let mut conns = [pair.source.session().await?, pair.target.session().await?];
         runners.spawn(async move {
             let create = format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
             let before = parse_create(&create, SqlMode::default())?.2;
@@ -153,7 +155,8 @@ async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     }
     let failure = run.failure().await?;
     ensure!(failure.report.code == 60501 && failure.report.message.contains("accepted"), "{}", failure.report);
-    let (kind, position) = (OperatorKind::Replace(vec![alter("accepted")]), failure.ddl_at.context("a position")?);
+    let kind = OperatorKind::Replace(vec![alter("accepted")]);
+    let position = failure.ddl_at.context("a position")?;
     pair.sections.push_str("\non-refused-ddl: suspend");
     let run = pair.spawn_with(vec![Operator { id: 1, kind, position }]).await?;
     run.until("the second refusal", |view| view.detached.iter().any(|it| it.reason.contains("table copy"))).await?;

@@ -148,8 +148,9 @@ impl Shape {
     fn insert(&self, name: &str, id: usize) -> Result<String> {
         let table = table_def(&self.create(name))?;
         let u = id + usize::from(table.index("u").is_some());
-        let (mut names, mut first, mut second) =
-            ("id, u".to_owned(), format!("{id}, {id}"), format!("{}, {u}", id + 1));
+        let mut names = "id, u".to_owned();
+        let mut first = format!("{id}, {id}");
+        let mut second = format!("{}, {u}", id + 1);
         for (name, value) in &self.values {
             names += &format!(", {name}");
             first += &format!(", {value}");
@@ -165,10 +166,8 @@ impl Target {
         for (shape, name, id) in [(old, "old", 10), (new, "new", 20), (old, "altered", 10)] {
             self.run([shape.create(name), shape.insert(name, id)?]).await?;
         }
-        let (typed, shown) = (
-            [table_def(&old.create("t"))?, table_def(&new.create("t"))?],
-            [self.show("old").await?, self.show("new").await?],
-        );
+        let typed = [table_def(&old.create("t"))?, table_def(&new.create("t"))?];
+        let shown = [self.show("old").await?, self.show("new").await?];
         let create = join(&[&shown[0], &typed[1]])?.to_create_sql(&TableName::new("j", "joined"));
         self.run([create, old.insert("joined", 10)?, new.insert("joined", 20)?]).await?;
 
@@ -224,7 +223,8 @@ impl Target {
             self.run(steps.map(|step| step.piece.text().to_owned())).await?;
             self.n_statements += 1;
         }
-        let (target, record) = (execution.target, Some(execution.record));
+        let target = execution.target;
+        let record = Some(execution.record);
         group.report.merged_tables = vec![MergedTable { target, record, executing: None, refusal: None }];
         ensure!(matches!(group.call().verdicts[..], [(_, Verdict::Skip { .. })]));
         let member = &mut group.report.members[shard_idx];
@@ -282,14 +282,18 @@ struct Group {
 
 impl Group {
     fn new(shards: [&[Table; 2]; 2], sql: String) -> Result<Self> {
-        let (mut locks, source) = (Locks::new(Mode::Optimistic), SourceId::parse("source")?);
+        let mut locks = Locks::new(Mode::Optimistic);
+        let source = SourceId::parse("source")?;
         locks.set_sources([source.clone()].into());
-        let (mut report, mut announcements) = (ShardReport::default(), Vec::new());
+        let mut report = ShardReport::default();
+        let mut announcements = Vec::new();
         for ([before, after], name) in shards.into_iter().zip(["a", "b"]) {
             report.table_defs.extend([before, after].map(|it| (it.hash(), it.clone())));
-            let (table, target) = (TableName::new("s", name), TableName::new("j", "altered"));
+            let table = TableName::new("s", name);
+            let target = TableName::new("j", "altered");
             report.members.push(Member { table, target, table_def: Some(before.hash()), state: MemberState::Active });
-            let (statements, after) = (vec![sql.clone()], after.hash());
+            let statements = vec![sql.clone()];
+            let after = after.hash();
             announcements.push(Announcement {
                 number: 1,
                 statements,

@@ -38,7 +38,9 @@ async fn equal_texts(conn: &mut Conn, collation: &str, charset: &str) -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<()> {
-    let (mut servers, mut conns, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut conns = Vec::new();
+    let mut all = Vec::new();
     for kind in [ServerKind::MariaDb, ServerKind::MySql] {
         let server = Server::start(kind, ServerOptions::default()).await?;
         let insert = format!("INSERT z.t VALUES ('{}')", [texts(), disputed_texts()].concat().join("'), ('"));
@@ -51,7 +53,8 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
     }
     // TiDB's collations compare as MySQL's of the same name, so MySQL answers for it.
     all.push(recorded_servers(Version::MYSQL_9_7)?.target);
-    let (mut merged, mut n_compared) = (BTreeMap::new(), 0);
+    let mut merged = BTreeMap::new();
+    let mut n_compared = 0;
     let mut n_merging = 0;
     for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
         for name in &all[from].collations {

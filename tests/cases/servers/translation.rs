@@ -140,7 +140,8 @@ async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) ->
     conn.query_drop(format!("CREATE DATABASE {schema}_default")).await?;
     conn.query_drop(format!("CREATE DATABASE {schema} COLLATE {}", recording::COLLATION)).await?;
     conn.query_drop(format!("USE {schema}")).await?;
-    let (n_forms, mut taken) = (forms.len(), Vec::new());
+    let n_forms = forms.len();
+    let mut taken = Vec::new();
     'forms: for form in forms {
         for sql in &form.statements {
             if conn.query_drop(sql.replace("$dir", &dir.display().to_string())).await.is_err() {
@@ -177,8 +178,10 @@ fn progress(run: &Run) -> (u64, Option<BinlogPosition>) {
 }
 
 pub(crate) async fn translator(pair: &Pair) -> Result<Translator> {
-    let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
-    let (source, target) = (facts(&mut from).await?, facts(&mut to).await?);
+    let mut from = pair.source.session().await?;
+    let mut to = pair.target.session().await?;
+    let source = facts(&mut from).await?;
+    let target = facts(&mut to).await?;
     let source = capabilities::of_source(&mut from, &source).await?;
     Ok(Translator::new(source, capabilities::of_target(&mut to, &target).await?, CollationPolicy::Loose))
 }
@@ -188,7 +191,8 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
     contents::same_rows((&pair.source, schema), (&pair.target, schema), &form.table).await?;
     let translations = recording::translate(translator, pair.source.version(), form)?;
     let warnings: String = translations.into_iter().flatten().flat_map(|it| it.warnings).collect();
-    let (mut from, mut to) = (pair.source.connect().await?, pair.target.connect().await?);
+    let mut from = pair.source.connect().await?;
+    let mut to = pair.target.connect().await?;
     for (what, view, excuses) in [
         ("ordinal_position, column_name", "columns", &[][..]),
         ("column_name, REPLACE(collation_name, 'mb3', '')", "columns", &["collation", "the type", "JSON", " UUID"]),
@@ -206,7 +210,8 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
             "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = '{schema}' AND table_name = '{}'",
             form.table
         );
-        let (mut there, mut here): (Vec<String>, Vec<String>) = (from.query(&sql).await?, to.query(&sql).await?);
+        let mut there: Vec<String> = from.query(&sql).await?;
+        let mut here: Vec<String> = to.query(&sql).await?;
         there.sort();
         here.sort();
         ensure!(there == here, "{schema}: {there:?} in the source, {here:?} in the target");

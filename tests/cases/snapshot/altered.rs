@@ -43,7 +43,8 @@ async fn ends_equal(pair: &Pair, schema: &str, run: Run, writer: Writer, columns
 }
 
 async fn same_tables(pair: &Pair, schema: &str) -> Result<()> {
-    let (there, here) = (Pair::tables(&pair.source, schema).await?, Pair::tables(&pair.target, schema).await?);
+    let there = Pair::tables(&pair.source, schema).await?;
+    let here = Pair::tables(&pair.target, schema).await?;
     ensure!(there == here, "tables {there:?}, in the target {here:?}");
     Ok(())
 }
@@ -143,7 +144,8 @@ async fn hide_numbers(pair: &Pair) -> Result<()> {
 
 /// A user who may not read InnoDB's list of tables cannot see that a table was emptied. The binlog shows it.
 async fn emptied_unseen(kind: ServerKind) -> Result<()> {
-    let (pair, schema) = (Pair::start(kind).await?, "unseen");
+    let pair = Pair::start(kind).await?;
+    let schema = "unseen";
     hide_numbers(&pair).await?;
     let statements = Kind::Integer.create(schema, N_ROWS);
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;

@@ -122,7 +122,8 @@ async fn chunks_follow_the_rows(kind: ServerKind) -> Result<()> {
     let mut sizes: Vec<u64> = target.query(sql).await?;
     target.disconnect().await?;
     sizes.sort_unstable();
-    let (largest, median) = (sizes[sizes.len() - 1], sizes[sizes.len() / 2]);
+    let largest = sizes[sizes.len() - 1];
+    let median = sizes[sizes.len() / 2];
     println!("{}: {} chunks, median {median}, largest {largest}", pair.source.kind().as_str(), sizes.len());
     ensure!(sizes.iter().sum::<u64>() == 120_002 && sizes.len() >= 10, "{sizes:?}");
     ensure!(largest <= median * 5 / 2, "{sizes:?}");

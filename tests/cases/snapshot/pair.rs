@@ -157,7 +157,8 @@ impl Pair {
             "SELECT CONCAT(COUNT(*), ' ', COALESCE(SUM(CRC32({row})), 0), ' ', COALESCE(BIT_XOR(CRC32(CONCAT('+', {row}))), 0)) \
              FROM {schema}.{table}"
         );
-        let (there, here) = (self.source.text(&sql).await?, self.target.text(&sql).await?);
+        let there = self.source.text(&sql).await?;
+        let here = self.target.text(&sql).await?;
         ensure!(there == here, "{schema}.{table}: {there} in the source, {here} in the target");
         Ok(())
     }

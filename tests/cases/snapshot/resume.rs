@@ -86,7 +86,8 @@ async fn a_successor_of_mysql_reads_at_most_what_is_left() -> Result<()> {
 /// The owner dies when the last rows of a chunk are in the target, but the checkpoint that says so is not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> {
-    let (pair, schema) = (Pair::start(ServerKind::MariaDb).await?, "checkpoint");
+    let pair = Pair::start(ServerKind::MariaDb).await?;
+    let schema = "checkpoint";
     pair.on_source(&[
         "CREATE DATABASE checkpoint",
         // if the key is not a number, all chunks have the planned number of rows
@@ -192,7 +193,8 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
 /// The rows that were copied without a binlog have no position from which replication could update them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_task_keeps_one_view_if_the_binlog_is_enabled_meanwhile() -> Result<()> {
-    let (mut pair, schema) = (Pair::start(ServerKind::MariaDb).await?, "late");
+    let mut pair = Pair::start(ServerKind::MariaDb).await?;
+    let schema = "late";
     pair.mode = "full";
     pair.on_source(&[
         "CREATE DATABASE late",

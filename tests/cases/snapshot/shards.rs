@@ -28,7 +28,8 @@ async fn write(opts: Opts, schema: &'static str, stop: Arc<AtomicBool>, n_done: 
     let mut conn = Conn::new(opts).await?;
     conn.query_drop(format!("USE {schema}")).await?;
     while !stop.load(Ordering::Relaxed) {
-        let (i, n) = (rng.random_range(1..=2 * N_ROWS), rng.random_range(0..1_000_000));
+        let i = rng.random_range(1..=2 * N_ROWS);
+        let n = rng.random_range(0..1_000_000);
         let (from, to) = if rng.random_bool(0.5) { ("s1", "s2") } else { ("s2", "s1") };
         let (bag, other) = if rng.random_bool(0.5) { ("a1", "z1") } else { ("z1", "a1") };
         let statements = match rng.random_range(0..6) {
@@ -98,11 +99,13 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
     ];
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
 
-    let (stop, n_done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let n_done = Arc::new(AtomicU64::new(0));
     let writer = tokio::spawn(write(pair.source.root_opts(), schema, Arc::clone(&stop), Arc::clone(&n_done)));
     let go_on =
         |n_more: u64| {
-            let (goal, n_done) = (n_done.load(Ordering::Relaxed) + n_more, &n_done);
+            let goal = n_done.load(Ordering::Relaxed) + n_more;
+            let n_done = &n_done;
             wait::until("the writer", LIMIT, move || async move {
                 Ok((n_done.load(Ordering::Relaxed) >= goal).then_some(()))
             })
@@ -163,7 +166,8 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
         let each: Vec<String> = shards.iter().map(|shard| format!("SELECT {columns} FROM {schema}.{shard}")).collect();
         let there = format!("SELECT {sums} FROM ({}) x", each.join(" UNION ALL "));
         let here = format!("SELECT {sums} FROM {schema}.{target}");
-        let (there, here) = (pair.source.text(&there).await?, pair.target.text(&here).await?);
+        let there = pair.source.text(&there).await?;
+        let here = pair.target.text(&here).await?;
         ensure!(there == here, "{target}: {there} in the source, {here} in the target");
     }
     second.drain().await?;

@@ -94,7 +94,8 @@ pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result
 
 /// An earlier check has sent statements on the task's tables, with the account that the application uses, too.
 pub(crate) async fn a_general_log_has_only_the_applications_statements(shop: &Shop) -> Result<()> {
-    let (source, file) = (&shop.pair.source, shop.pair.source.dir().join("application.log"));
+    let source = &shop.pair.source;
+    let file = shop.pair.source.dir().join("application.log");
     let start = format!("SET GLOBAL log_output = 'FILE', general_log_file = '{}', general_log = ON", file.display());
     source.execute_as_root(&[&start]).await?;
     shop.check(&["SELECT bio FROM users"]).await?;

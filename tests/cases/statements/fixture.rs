@@ -64,8 +64,8 @@ impl Shop {
 
     /// `user`: DM's account in the source.
     pub(crate) async fn check_as(&self, user: &str, request: Request<'_>) -> Result<Report> {
-        let (task, source) =
-            (TaskConfig::parse(&self.pair.task_yaml())?, SourceConfig::parse(&self.pair.source_yaml())?);
+        let task = TaskConfig::parse(&self.pair.task_yaml())?;
+        let source = SourceConfig::parse(&self.pair.source_yaml())?;
         let mut subtask = SubtaskConfig::resolve(&task.0, &source.0, None)?;
         subtask.from.user = user.into();
         let migration =

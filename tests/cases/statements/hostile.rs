@@ -35,7 +35,8 @@ const ATTACKS: [&str; 24] = [
 const ENDLESS: &str = "SELECT MAX(a.id + b.id + c.id + d.id) AS endless FROM orders a, orders b, orders c, orders d";
 
 pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
-    let (servers, mut holders) = ([(&shop.pair.source, "shop"), (&shop.pair.target, "moved")], Vec::new());
+    let servers = [(&shop.pair.source, "shop"), (&shop.pair.target, "moved")];
+    let mut holders = Vec::new();
     for (server, database) in servers {
         // The function writes nothing, so READ ONLY would not stop it. Whoever calls it, or locks a row, waits.
         let mut call = "GET_LOCK('held', 1000)".to_owned();

@@ -267,7 +267,8 @@ on_pairs!(a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_ther
 /// As `binlog-schema update` does it, for `app.c`.
 async fn give_table_def(bench: &Bench, create: &str) -> Result<()> {
     let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
-    let (connector, cluster) = (Connector::new(&bench.target.config(), Purpose::TargetWrite), "cluster-a".to_owned());
+    let connector = Connector::new(&bench.target.config(), Purpose::TargetWrite);
+    let cluster = "cluster-a".to_owned();
     let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
     let outcome = current_table_def::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
     ensure!(outcome == TableDefOutcome::Replaced);
@@ -277,7 +278,8 @@ async fn give_table_def(bench: &Bench, create: &str) -> Result<()> {
 /// The target has no foreign keys, so only the operator knows that `f` is one.
 async fn a_later_drop_constraint_stops_if_nothing_shows_what_it_removes(bench: Bench) -> Result<()> {
     let child = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
-    let (parent, rows) = ("CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", "INSERT INTO app.c VALUES (1)");
+    let parent = "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id";
+    let rows = "INSERT INTO app.c VALUES (1)";
     bench.on_source(&[TABLES[0], parent, child, rows]).await?;
     bench.on_target(&[TABLES[0], parent, "CREATE TABLE app.c (id INT PRIMARY KEY)", rows]).await?;
     bench.begin().await?.drain().await?;

@@ -149,7 +149,8 @@ async fn an_upgrade_into_tidb_survives_crashes() -> Result<()> {
 /// Roundcube's step 2020020101 drops the foreign keys, converts every table, and adds the keys again. The parent `a` is the
 /// first table to be due.
 async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
-    let (bench, children) = (start(Version::MARIADB_10_11, target).await?, ["b", "c", "d"]);
+    let bench = start(Version::MARIADB_10_11, target).await?;
+    let children = ["b", "c", "d"];
     let for_children =
         |clause: &str| children.map(|child| format!("ALTER TABLE {child} {}", clause.replace('#', child)));
     let add_keys = for_children("ADD CONSTRAINT to_a_# FOREIGN KEY (v) REFERENCES a (v) ON DELETE CASCADE").join("; ");
@@ -158,7 +159,8 @@ async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
     bench.settle(&run).await?;
     run.drain().await?;
 
-    let (drop_keys, alters) = (for_children("DROP FOREIGN KEY to_a_#").join("; "), for_children(alter).join("; "));
+    let drop_keys = for_children("DROP FOREIGN KEY to_a_#").join("; ");
+    let alters = for_children(alter).join("; ");
     script(&bench.source, &format!("{drop_keys}; ALTER TABLE a {alter}; {alters}; {add_keys}")).await?;
     let run = bench.begin().await?;
     let end = bench.source_end().await?.position;

@@ -30,7 +30,9 @@ const TABLES: [&str; 7] = [
 
 /// A statement that uses only a few ids, so that it often affects both parents and children.
 fn statement(dice: &mut StdRng) -> String {
-    let (a, b, c) = (dice.random_range(1..30), dice.random_range(1..30), dice.random_range(1..1_000_000));
+    let a = dice.random_range(1..30);
+    let b = dice.random_range(1..30);
+    let c = dice.random_range(1..1_000_000);
     let tenant = dice.random_range(1..3);
     let inserts = [
         format!("INSERT INTO app.customer VALUES ({a}, 'c{b}')"),

@@ -35,7 +35,8 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
     for (n, harm) in [Harm::Flip, Harm::Shorten].into_iter().enumerate() {
         let text = format!("needle-{n}-in-the-haystack");
         middleman.harm_always(&text, harm);
-        let (before, id) = (format!("INSERT INTO app.bag VALUES ({n}, 'before')"), n + 10);
+        let before = format!("INSERT INTO app.bag VALUES ({n}, 'before')");
+        let id = n + 10;
         bench.on_source(&[&before, &format!("INSERT INTO app.t VALUES ({id}, '{text}')")]).await?;
         bench.on_source(&["INSERT INTO app.bag VALUES (9, 'after')"]).await?;
         let failure = run.failure().await.with_context(|| format!("{harm:?}"))?;
@@ -267,7 +268,8 @@ on_pairs!(progress_rows_that_are_gone_stop_the_task:
 
 /// The connections to source and target end again and again while clients write.
 async fn connections_that_end_under_load_lose_nothing(mut bench: Bench) -> Result<()> {
-    let (source, target) = (Middleman::start(bench.source.port()).await?, Middleman::start(bench.target.port()).await?);
+    let source = Middleman::start(bench.source.port()).await?;
+    let target = Middleman::start(bench.target.port()).await?;
     bench.source_port = Some(source.port());
     bench.target_port = Some(target.port());
     let run = bench.begin().await?;

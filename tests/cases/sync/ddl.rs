@@ -427,9 +427,10 @@ async fn a_timestamp_that_says_little_means_what_it_meant(kind: ServerKind, in_s
     bench.settle_same(&run, &["app"]).await?;
     let columns = "SELECT CAST(GROUP_CONCAT(CONCAT_WS(' ', table_name, column_name, is_nullable, column_default, extra) \
                    ORDER BY table_name, ordinal_position) AS CHAR) FROM information_schema.columns WHERE table_schema = 'app'";
-    let (mut there, mut here) = (bench.source.session().await?, bench.target.session().await?);
-    let (there, here): (Option<String>, Option<String>) =
-        (there.query_first(columns).await?, here.query_first(columns).await?);
+    let mut there = bench.source.session().await?;
+    let mut here = bench.target.session().await?;
+    let there: Option<String> = there.query_first(columns).await?;
+    let here: Option<String> = here.query_first(columns).await?;
     ensure!(there.is_some() && there == here, "{there:#?}\n{here:#?}");
     run.drain().await
 }

@@ -23,7 +23,8 @@ struct Proxy {
 
 impl Proxy {
     async fn before_target(pair: &mut Pair) -> Result<Arc<Self>> {
-        let (listener, port) = (TcpListener::bind("127.0.0.1:0").await?, pair.target.port());
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let port = pair.target.port();
         pair.target_port = Some(listener.local_addr()?.port());
         let proxy = Arc::new(Self::default());
         let shared = Arc::clone(&proxy);
@@ -37,9 +38,11 @@ impl Proxy {
 
     async fn relay(self: Arc<Self>, mut client: TcpStream, port: u16) -> Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_server, mut to_server) = server.split();
         let requests = async {
-            let (mut buffer, mut n_seen) = (vec![0; 1 << 16], 0);
+            let mut buffer = vec![0; 1 << 16];
+            let mut n_seen = 0;
             loop {
                 let n_bytes = from_client.read(&mut buffer).await?;
                 ensure!(n_bytes > 0, "closed");

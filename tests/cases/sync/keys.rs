@@ -88,7 +88,9 @@ async fn may_collide(conn: &mut mysql_async::Conn, sql: &str) -> Result<()> {
 
 async fn one_statement(conn: &mut mysql_async::Conn, dice: &mut StdRng) -> Result<()> {
     let table = &TABLES[dice.random_range(0..TABLES.len())];
-    let (name, id, other) = (table.name, dice.random_range(0..16), dice.random_range(0..16));
+    let name = table.name;
+    let id = dice.random_range(0..16);
+    let other = dice.random_range(0..16);
     let value = (table.values)(dice);
     let n = dice.random_range(0..3);
     let sql = match dice.random_range(0..10) {
@@ -182,7 +184,9 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
     for _ in 0..1500 {
-        let (table, id, value) = (dice.random_range(0..collations.len()), dice.random_range(0..16), text(&mut dice));
+        let table = dice.random_range(0..collations.len());
+        let id = dice.random_range(0..16);
+        let value = text(&mut dice);
         let sql = match dice.random_range(0..3) {
             0 => format!("INSERT INTO c{table} VALUES ({id}, {value})"),
             1 => format!("UPDATE c{table} SET u = {value} WHERE id = {id}"),
@@ -248,7 +252,9 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
     run.drain().await?;
     let mut statements = vec!["USE app".to_owned()];
     for n in 0..400 {
-        let (a, b, c) = (n % 20, (n * 7 + 3) % 20, (n * 3 + 11) % 20);
+        let a = n % 20;
+        let b = (n * 7 + 3) % 20;
+        let c = (n * 3 + 11) % 20;
         if a == b || b == c || a == c {
             continue;
         }
@@ -332,7 +338,8 @@ async fn colliding_shards_in_safe_mode_let_the_later_change_win(mut bench: Bench
     let mut statements = Vec::new();
     for n in 0..1500_u64 {
         let shard = dice.random_range(0..2);
-        let (table, id) = (["shard_1.t1", "shard_2.t2"][shard], dice.random_range(0..20_u64));
+        let table = ["shard_1.t1", "shard_2.t2"][shard];
+        let id = dice.random_range(0..20_u64);
         match shards[shard].entry(id) {
             Entry::Vacant(new) => {
                 statements.push(format!("INSERT INTO {table} VALUES ({id}, {n})"));
@@ -429,7 +436,8 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
             statements.push(format!("INSERT INTO {table} VALUES ({id}, {}, 's{id}')", id + 100));
         }
         for n in 0..200 {
-            let (a, b) = (dice.random_range(0..12), dice.random_range(0..12));
+            let a = dice.random_range(0..12);
+            let b = dice.random_range(0..12);
             match n % 4 {
                 // a value that is unique in the target moves to another row
                 0 | 1 if a != b => statements.extend([
@@ -535,8 +543,9 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
     for _ in 0..n {
-        let (table, id, other) =
-            (["a", "b", "c", "d"][dice.random_range(0..4)], dice.random_range(0..9), dice.random_range(0..9));
+        let table = ["a", "b", "c", "d"][dice.random_range(0..4)];
+        let id = dice.random_range(0..9);
+        let other = dice.random_range(0..9);
         let u = dice.random_range(0..12);
         let sql = match (dice.random_range(0..n_kinds), table) {
             (0..=2, "a") => format!("INSERT INTO a VALUES ({id}, {u})"),

@@ -44,7 +44,8 @@ impl Process {
     }
 
     async fn task(&self) -> Result<()> {
-        let (from, to) = (self.source.port(), self.target.port());
+        let from = self.source.port();
+        let to = self.target.port();
         let file = |name: &str, text: String| -> Result<String> {
             let path = self._folder.path().join(name);
             fs::write(&path, text)?;
@@ -100,7 +101,8 @@ impl Process {
     }
 
     async fn same_sums(&self, sum: &str) -> Result<()> {
-        let (there, here) = (self.source.number(sum).await?, self.target.number(sum).await?);
+        let there = self.source.number(sum).await?;
+        let here = self.target.number(sum).await?;
         ensure!(there == here, "{there} in the source, {here} in the target");
         Ok(())
     }
@@ -152,7 +154,8 @@ async fn one_large_transaction(kind: ServerKind, row_bytes: u64, is_compressed: 
     process.at_source(&statements).await?;
     let written = begun.elapsed();
     process.until_rows(n_rows).await?;
-    let (peak, seconds) = (process.peak_mb()?, (begun.elapsed() - written).as_secs_f64());
+    let peak = process.peak_mb()?;
+    let seconds = (begun.elapsed() - written).as_secs_f64();
     eprintln!(
         "{kind:?}: {n_rows} rows of {row_bytes} bytes in one transaction, {n_mb} MB: written in {written:.1?}, \
                in the target {seconds:.1} s later, the worker's peak {peak} MB"
@@ -209,7 +212,8 @@ async fn many_small_transactions_pass() -> Result<()> {
     let begun = Instant::now();
     process.cluster.dmctl().ok(&["resume-task", "t"]).await?;
     process.until_rows(n_rows).await?;
-    let (peak, seconds) = (process.peak_mb()?, begun.elapsed().as_secs_f64());
+    let peak = process.peak_mb()?;
+    let seconds = begun.elapsed().as_secs_f64();
     eprintln!(
         "{n_rows} transactions of one row: written in {written:.1?}, applied in {seconds:.1} s = {:.0} rows/s, the worker's \
                peak {peak} MB",

@@ -19,7 +19,8 @@ async fn a_task_resumes_at_the_end_of_a_large_file(kind: ServerKind) -> Result<(
     (bench.gtid, bench.instance) = (false, begin_at(first.offset));
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
 
-    let (one, ten) = ("INSERT INTO app.t VALUES (1)", "INSERT INTO app.t VALUES (10)");
+    let one = "INSERT INTO app.t VALUES (1)";
+    let ten = "INSERT INTO app.t VALUES (10)";
     let end = large_binlog::write_transaction(&bench.source, one, ten).await?.offset;
 
     // The table has no key, so a row that comes twice is there twice.

@@ -78,7 +78,8 @@ async fn play(bench: &Bench, all: &[Succession], part: fn(&Succession) -> String
 }
 
 async fn compare(bench: &Bench, all: &[Succession]) -> Result<()> {
-    let (mut from, mut to) = (bench.source.session().await?, bench.target.session().await?);
+    let mut from = bench.source.session().await?;
+    let mut to = bench.target.session().await?;
     for it in all {
         let target = TableName::new("far", format!("t{}", it.n));
         let same = contents::same_table((&mut from, std::slice::from_ref(&it.new)), (&mut to, &target)).await;
@@ -130,7 +131,8 @@ fn digits(way: usize) -> String {
 
 pub(crate) async fn meta(bench: &Bench) -> Result<String> {
     let end = bench.source_end().await?;
-    let (position, gtid) = (end.position, end.gtid.map(|it| it.to_string()).unwrap_or_default());
+    let position = end.position;
+    let gtid = end.gtid.map(|it| it.to_string()).unwrap_or_default();
     Ok(format!(", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}", position.file, position.offset))
 }
 
@@ -172,7 +174,8 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
                 failure.report.code == 60038 && failure.report.message.contains(&it.new.to_string()),
                 "{failure:?}"
             );
-            let (id, position) = (operators.len() as u64 + 1, failure.ddl_at.context("no position")?);
+            let id = operators.len() as u64 + 1;
+            let position = failure.ddl_at.context("no position")?;
             let kind = OperatorKind::Replace(vec![sql.replace(" old", &format!(" s{}x.old", it.n))]);
             operators.push(Operator { id, kind, position });
         }
@@ -235,7 +238,8 @@ on_pairs!(shards_that_are_created_later_meet_at_the_lock: mariadb_to_mariadb = (
 
 async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
-    let (routes, only) = (bench.sections.clone(), ", do-tables: [{db-name: app, tbl-name: t_1}]");
+    let routes = bench.sections.clone();
+    let only = ", do-tables: [{db-name: app, tbl-name: t_1}]";
     let sections = |tables| format!("block-allow-list: {{b: {{do-dbs: [app]{tables}}}}}{routes}");
     (bench.mode, bench.sections) = ("all", sections(only));
     bench.instance += ", block-allow-list: b";

@@ -41,7 +41,8 @@ async fn values(conn: &mut Conn, sql: &[u8]) -> Result<Option<Vec<Option<Vec<u8>
 }
 
 fn generated(rng: &mut StdRng) -> Vec<u8> {
-    let (fragments, mut text) = (FRAGMENTS.split(|byte| *byte == b'|').collect::<Vec<_>>(), Vec::new());
+    let fragments = FRAGMENTS.split(|byte| *byte == b'|').collect::<Vec<_>>();
+    let mut text = Vec::new();
     for _ in 0..rng.random_range(1..3) {
         let (open, close) = ENCLOSURES[rng.random_range(0..ENCLOSURES.len())];
         text.extend(open.bytes());
@@ -55,13 +56,16 @@ fn generated(rng: &mut StdRng) -> Vec<u8> {
 
 async fn lexer_agrees_with(version: Version) -> Result<()> {
     let server = Server::start(version, ServerOptions::default()).await?;
-    let (mut source, mut target) = (server.session().await?, server.session().await?);
+    let mut source = server.session().await?;
+    let mut target = server.session().await?;
     let flavor = dm_mysql::facts(&mut source).await?.flavor;
     let version = ParseContext::version_number(&server.text("SELECT VERSION()").await?);
     let sql = "SELECT character_set_name, id FROM information_schema.collations WHERE is_default = 'Yes' \
                AND character_set_name NOT IN ('ucs2', 'utf16', 'utf16le', 'utf32')";
     let charsets: Vec<(String, u16)> = source.query(sql).await?;
-    let (mut rng, mut n_compared, mut differences) = (StdRng::seed_from_u64(28), 0, Vec::new());
+    let mut rng = StdRng::seed_from_u64(28);
+    let mut n_compared = 0;
+    let mut differences = Vec::new();
     for (charset, collation) in charsets {
         for mode in ["", "ANSI_QUOTES,NO_BACKSLASH_ESCAPES"] {
             source.query_drop(format!("SET NAMES {charset}, sql_mode = '{mode}'")).await?;

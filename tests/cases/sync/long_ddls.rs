@@ -62,7 +62,8 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
     )
     .await?;
     bench.settle(&run).await?;
-    let (mut reader, n_before) = (reader(&bench, "app.a").await?, n_alters(&bench.target).await?);
+    let mut reader = reader(&bench, "app.a").await?;
+    let n_before = n_alters(&bench.target).await?;
     script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
     let insert = |id| {
         format!(
@@ -98,8 +99,9 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
     script(&bench, &["a", "b", "c", "other"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
     bench.settle(&run).await?;
     bench.on_target(&["INSERT INTO app.b VALUES (0), (0)"]).await?;
-    let (mut a, mut b, mut c) =
-        (reader(&bench, "app.a").await?, reader(&bench, "app.b").await?, reader(&bench, "app.c").await?);
+    let mut a = reader(&bench, "app.a").await?;
+    let mut b = reader(&bench, "app.b").await?;
+    let mut c = reader(&bench, "app.c").await?;
     let n_before = n_alters(&bench.target).await?;
     script(&bench, "ALTER TABLE a ADD w INT; ALTER TABLE b ADD UNIQUE (v); ALTER TABLE c ENGINE = InnoDB").await?;
     script(&bench, &["a", "b", "c", "other"].map(|it| format!("INSERT INTO {it} (v) VALUES (1)")).join("; ")).await?;
@@ -226,7 +228,8 @@ async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Resul
     script(&bench, &["a", "b", "`out`"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
     script(&bench, "INSERT INTO `out` VALUES (1); CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
     bench.settle(&run).await?;
-    let (mut reader, n_before) = (reader(&bench, "app.a").await?, n_alters(&bench.target).await?);
+    let mut reader = reader(&bench, "app.a").await?;
+    let n_before = n_alters(&bench.target).await?;
     script(&bench, "ALTER TABLE a ADD w INT; INSERT INTO a VALUES (1, 2); RENAME TABLE a TO more.saved").await?;
     script(&bench, "INSERT INTO b VALUES (3); DROP DATABASE app; INSERT INTO more.t VALUES (1)").await?;
     until_rows(&bench.target, "more.t", 1).await?;
@@ -461,7 +464,8 @@ enum WorkaroundKind {
 
 /// A port that leads to the server. The server does not hear that a client has gone, as if that were frozen.
 async fn port_without_goodbye(server: &Server) -> Result<u16> {
-    let (listener, port) = (TcpListener::bind("127.0.0.1:0").await?, server.port());
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let port = server.port();
     let own = listener.local_addr()?.port();
     tokio::spawn(async move {
         while let (Ok((mut client, _)), Ok(mut server)) =
@@ -469,8 +473,8 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
         {
             tokio::spawn(async move {
                 let _fast = (client.set_nodelay(true), server.set_nodelay(true));
-                let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-                    (client.split(), server.split());
+                let (mut from_client, mut to_client) = client.split();
+                let (mut from_server, mut to_server) = server.split();
                 tokio::select! {
                     _ = io::copy(&mut from_server, &mut to_client) => {}
                     _ = io::copy(&mut from_client, &mut to_server) => drop(io::copy(&mut from_server, &mut io::sink()).await),
@@ -484,13 +488,15 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
 /// The DELETE waits at a row. If it went on afterwards, it would take the later rows of its shard along.
 async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Result<()> {
     with_shards(&mut bench).await?;
-    let (instance, sections) = (bench.instance.clone(), bench.sections.clone());
+    let instance = bench.instance.clone();
+    let sections = bench.sections.clone();
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
     let mut lost = Vec::new();
     for (n, way) in
         (1..).zip([WorkaroundKind::Skip, WorkaroundKind::Filter, WorkaroundKind::Copy, WorkaroundKind::StartTime])
     {
-        let (locked, later) = (10 * n, 1000 + n);
+        let locked = 10 * n;
+        let later = 1000 + n;
         (bench.instance, bench.sections) = (instance.clone(), sections.clone());
         let mut run = bench.begin().await?;
         script(&bench, &format!("INSERT INTO t_a VALUES ({locked}, 0)")).await?;

@@ -26,7 +26,9 @@ async fn insert_in_two_sessions(source: &Server, table: &str) -> Result<()> {
 }
 
 async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
-    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, "CREATE TABLE t (a INT); CREATE TABLE x (a INT); CREATE TABLE gone (a INT)").await?;
     for table in ["t", "x", "gone"] {
@@ -66,7 +68,8 @@ on_pairs!(other_numbers_are_replaced_by_the_sources:
 );
 
 async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Bench) -> Result<()> {
-    let (run, source) = (bench.begin().await?, &bench.source);
+    let run = bench.begin().await?;
+    let source = &bench.source;
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, "CREATE TABLE p (a INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)").await?;
     for table in ["equal", "copied", "accepted"] {
@@ -100,7 +103,9 @@ on_pairs!(only_an_operator_lets_other_tables_be_copied_for_new_numbers:
 );
 
 async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Result<()> {
-    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
     source.execute(&["CREATE DATABASE app"]).await?;
     for (table, in_target, key, reason, n_rows) in [
         (
@@ -139,7 +144,8 @@ on_pairs!(a_repair_removes_nothing_that_only_the_target_has:
 async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
     bench.instance = "filter-rules: [f]".to_owned();
     bench.sections = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
-    let (run, source) = (bench.begin().await?, &bench.source);
+    let run = bench.begin().await?;
+    let source = &bench.source;
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, "CREATE TABLE t (a INT PRIMARY KEY); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE a = 1")
         .await?;
@@ -156,7 +162,8 @@ on_pairs!(a_filter_makes_new_numbers_doubtful:
 
 /// The source deletes a duplicate by its number, and the target another row.
 async fn a_stop_before_the_comparison_ends_with_a_copy(bench: Bench) -> Result<()> {
-    let (run, source) = (bench.begin().await?, &bench.source);
+    let run = bench.begin().await?;
+    let source = &bench.source;
     source.execute(&["CREATE DATABASE app", "CREATE TABLE app.t (a INT)"]).await?;
     insert_in_two_sessions(source, "t").await?;
     bench.settle(&run).await?;

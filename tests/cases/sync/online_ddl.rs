@@ -126,7 +126,8 @@ on_pairs!(pt_osc_changes_tables_under_writes: mariadb_to_mysql = (MariaDb, MySql
 
 /// Everything that gh-ost does before its cut-over. `values`: what it copies into the ghost.
 async fn build_ghost(bench: &Bench, table: &str, alter: &str, values: &str) -> Result<()> {
-    let (ghost, log) = (format!("`app`.`_{table}_gho`"), format!("`app`.`_{table}_ghc`"));
+    let ghost = format!("`app`.`_{table}_gho`");
+    let log = format!("`app`.`_{table}_ghc`");
     let statements: [&str; 7] = [
         &format!("drop /* gh-ost */ table if exists {log}, {ghost}, `app`.`_{table}_del`"),
         &format!(
@@ -142,7 +143,8 @@ async fn build_ghost(bench: &Bench, table: &str, alter: &str, values: &str) -> R
 }
 
 async fn cut_over(bench: &Bench, table: &str) -> Result<()> {
-    let (real, old) = (format!("`app`.`{table}`"), format!("`app`.`_{table}_del`"));
+    let real = format!("`app`.`{table}`");
+    let old = format!("`app`.`_{table}_del`");
     let statements: [&str; 4] = [
         &format!("create /* gh-ost */ table {old} (id int auto_increment primary key) comment='ghost-cut-over-sentry'"),
         &format!("drop /* gh-ost */ table if exists {old}"),

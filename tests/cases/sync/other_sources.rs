@@ -144,7 +144,8 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     .await?;
     let failure = of_task(task.clone(), one, "one").run(1)?.failure().await?;
     ensure!(failure.report.code == 60037 && failure.report.message.contains("source two"), "{failure:?}");
-    let (first, second) = (of_task(task.clone(), one, "one").run(2)?, of_task(task.clone(), two, "two").run(1)?);
+    let first = of_task(task.clone(), one, "one").run(2)?;
+    let second = of_task(task.clone(), two, "two").run(1)?;
     settle(one, &first).await?;
     check(&[("COUNT(*) FROM ab.quiet", 1), ("COUNT(*) FROM ab.emptied", 0), ("SUM(v) FROM ab.changed", 2)]).await?;
 
@@ -183,7 +184,8 @@ async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
             let fill = format!("CREATE TABLE app.orders_1 (id INT PRIMARY KEY) SELECT {id} AS id");
             server.execute(&["DROP DATABASE IF EXISTS app", "CREATE DATABASE app", &fill]).await?;
         }
-        let (first, second) = (subtask(&one, "one", &target).run(1)?, subtask(&two, "two", &target).run(1)?);
+        let first = subtask(&one, "one", &target).run(1)?;
+        let second = subtask(&two, "two", &target).run(1)?;
         tokio::try_join!(settle(&one, &first), settle(&two, &second))?;
         if is_renamed {
             two.execute(&["RENAME TABLE app.orders_1 TO app.orders_old", "DROP TABLE app.orders_old"]).await?;

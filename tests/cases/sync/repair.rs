@@ -66,7 +66,9 @@ async fn padded_generated_column(bench: Bench) -> Result<()> {
 
 /// The row that replication misses triggers the comparison. The missing row needs the extra row's unique value.
 async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<()> {
-    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, CREATE).await?;
     let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; UPDATE t SET id = -4 WHERE id = -2; \

@@ -213,7 +213,8 @@ async fn measure_a_backlog() -> Result<()> {
         .await?;
     conn.query_drop(format!("CALL app.fill({N_ROWS})")).await.context("fill")?;
     conn.disconnect().await?;
-    let (begun, cpu) = (Instant::now(), cpu_seconds());
+    let begun = Instant::now();
+    let cpu = cpu_seconds();
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     let seconds = begun.elapsed().as_secs_f64();

@@ -33,7 +33,8 @@ struct Target {
 
 impl Target {
     fn new(seed: u64, n: usize) -> Self {
-        let (name, may_merge) = (format!("h{seed}n{n}x"), n.is_multiple_of(2));
+        let name = format!("h{seed}n{n}x");
+        let may_merge = n.is_multiple_of(2);
         let has_lock = has_lock(seed);
         Self {
             name,
@@ -54,7 +55,8 @@ impl Target {
         let schema = format!("{}{}", self.name, dice.random_range(0..2));
         let name = TableName::new(schema.as_str(), format!("t{}", dice.random_range(0..2)));
         let mut guard = |text| if may_guard && dice.random() { text } else { "" };
-        let (if_exists, if_not_exists) = (guard("IF EXISTS"), guard("IF NOT EXISTS"));
+        let if_exists = guard("IF EXISTS");
+        let if_not_exists = guard("IF NOT EXISTS");
         let is_free = !self.tables.contains(&name);
         let old = self.tables.iter().choose(dice).cloned();
         match (old, dice.random_range(0..8)) {
@@ -84,7 +86,8 @@ impl Target {
     }
 
     async fn compare(&self, bench: &Bench) -> Result<()> {
-        let (mut from, mut to) = (bench.source.root().await?, bench.target.root().await?);
+        let mut from = bench.source.root().await?;
+        let mut to = bench.target.root().await?;
         let mut wanted = BTreeSet::new();
         for table in &self.tables {
             wanted.extend(from.query::<u32, _>(format!("SELECT id FROM {table}")).await?);
@@ -130,7 +133,8 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
     let route = |Target { name, .. }: &Target| {
         format!("{name}: {{schema-pattern: '{name}*', table-pattern: '*', target-schema: far, target-table: {name}}}")
     };
-    let (routes, names) = (Vec::from_iter(targets.iter().map(route)), targets.iter().map(|it| it.name.as_str()));
+    let routes = Vec::from_iter(targets.iter().map(route));
+    let names = targets.iter().map(|it| it.name.as_str());
     let shard_mode = if has_lock(seed) { "shard-mode: optimistic" } else { "" };
     bench.instance = format!("block-allow-list: b, route-rules: [{}]", Vec::from_iter(names).join(", "));
     bench.sections =
@@ -163,7 +167,8 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
                 suspended.push(table);
             }
         }
-        let (stops_before, stops_after) = (dice.random(), dice.random());
+        let stops_before = dice.random();
+        let stops_after = dice.random();
         targets.iter_mut().for_each(|it| it.history.push(format!("-- stopped: {stops_before}, killed: {stops_after}")));
         if stops_before {
             run.drain().await?;

@@ -44,10 +44,13 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
     let wait = Duration::from_secs(std::env::var("DM_WAIT_SECONDS").map_or(Ok(1), |text| text.parse())?);
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 4).await?;
     let mut sources = [group.sources[0].connect().await?, group.sources[1].connect().await?];
-    let (mut target, others) = (group.target.connect().await?, group.shards().split_off(1));
+    let mut target = group.target.connect().await?;
+    let others = group.shards().split_off(1);
     group.on((0, 0), ALTER).await?;
-    let (begun, mut rounds) = (Instant::now(), tokio::time::interval(ROUND));
-    let (mut waiting, mut longest) = (Vec::new(), Duration::ZERO);
+    let begun = Instant::now();
+    let mut rounds = tokio::time::interval(ROUND);
+    let mut waiting = Vec::new();
+    let mut longest = Duration::ZERO;
     while waiting.is_empty() || begun.elapsed() < wait {
         rounds.tick().await;
         waiting.push(insert(&group, &mut sources[0], 0, ROWS).await?);

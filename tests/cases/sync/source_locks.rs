@@ -87,7 +87,9 @@ async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()>
     start_long_select(&pair).await?;
     let n_locks =
         async || anyhow::Ok(n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?);
-    let (n_before, is_done, mut conn) = (n_locks().await?, Cell::new(false), pair.source.session().await?);
+    let n_before = n_locks().await?;
+    let is_done = Cell::new(false);
+    let mut conn = pair.source.session().await?;
     let write = async {
         // The short pauses make DM's attempts race with commits. The long pause lets an attempt
         // succeed on a slow machine, too.
@@ -126,7 +128,8 @@ async fn mysql_that_always_commits_is_paused_without_errors() -> Result<()> {
         anyhow::Ok(committer.disconnect().await?)
     };
     start_long_select(&pair).await?;
-    let (n_before, is_done) = (n_executed(&pair, "Com_lock_tables").await?, Cell::new(false));
+    let n_before = n_executed(&pair, "Com_lock_tables").await?;
+    let is_done = Cell::new(false);
     let write = async |first: &str, second: &str| {
         let mut conn = pair.source.session().await?;
         while !is_done.get() {

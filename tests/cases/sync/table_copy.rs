@@ -86,7 +86,9 @@ pub(crate) async fn until_number(target: &Server, sql: &str, wanted: u64) -> Res
 
 async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result<()> {
     bench.sections = "on-refused-ddl: suspend".to_owned();
-    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v INT, old INT); CREATE TABLE log (id INT); CREATE TABLE other (id INT)").await?;
     bench.settle(&run).await?;
@@ -135,7 +137,9 @@ on_pairs!(a_table_with_its_own_target_is_copied_again:
 );
 
 async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> Result<()> {
-    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
     let parts = |end: u32| format!("PARTITION a VALUES LESS THAN ({end}), PARTITION b VALUES LESS THAN MAXVALUE");
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, &format!("CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) ({})", parts(2)))
@@ -214,7 +218,9 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     bench.sections = format!("{routes}, ignore-tables: [{{db-name: app, tbl-name: u_2}}]}}}}");
     bench.begin().await?.drain().await?;
     bench.sections = format!("{routes}}}}}");
-    let (mut run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let mut run = bench.begin().await?;
+    let source = &bench.source;
+    let target = &bench.target;
 
     // The shard is new, and then it is copied again. Both copies die after their first transaction.
     for (action, lock, changes) in [
@@ -303,7 +309,8 @@ async fn shards_that_were_marked_for_copy_are_copied_when_they_fit() -> Result<(
 }
 
 async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
-    let (one, two) = (&group.runs[0], &group.runs[1]);
+    let one = &group.runs[0];
+    let two = &group.runs[1];
     command(one, "log_0", Copy).await?;
     until_reason(one, "log_0", "no unique key").await?;
     command(one, "log_0", Resume).await?;

@@ -86,8 +86,11 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     bench.on_source(&["ALTER TABLE app.altered ADD COLUMN w INT"]).await?;
     let count = (0..N_TABLES).map(|n| format!("SELECT id FROM app.t{n}")).collect::<Vec<_>>().join(" UNION ALL ");
     let count = format!("SELECT COUNT(*) FROM ({count}) all_tables");
-    let (mut source, mut target) = (bench.source.connect().await?, bench.target.connect().await?);
-    let (begun, mut longest, mut round) = (Instant::now(), Duration::ZERO, 0);
+    let mut source = bench.source.connect().await?;
+    let mut target = bench.target.connect().await?;
+    let begun = Instant::now();
+    let mut longest = Duration::ZERO;
+    let mut round = 0;
     while round == 0 || begun.elapsed() < Duration::from_secs(measured.unwrap_or(1)) {
         round += 1;
         let mut inserts: Vec<String> =

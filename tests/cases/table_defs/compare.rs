@@ -10,11 +10,13 @@ pub(crate) struct Collations(pub(crate) BTreeMap<String, String>);
 impl Collations {
     /// The first difference between our description and the server's.
     pub(crate) fn difference(&self, ours: &Table, theirs: &Table) -> Option<String> {
-        let (ours, theirs) = (self.lines(ours), self.lines(theirs));
+        let ours = self.lines(ours);
+        let theirs = self.lines(theirs);
         let n_lines = ours.len().max(theirs.len());
         (0..n_lines).find_map(|at| {
             let line = |lines: &[String]| lines.get(at).cloned().unwrap_or_default();
-            let (ours, theirs) = (line(&ours), line(&theirs));
+            let ours = line(&ours);
+            let theirs = line(&theirs);
             (ours != theirs).then(|| format!("ours: {ours}\n  theirs: {theirs}"))
         })
     }

@@ -39,7 +39,9 @@ impl KeyDice {
     }
 
     fn key(&mut self) -> String {
-        let (kind, name, columns) = (self.any(&["KEY", "UNIQUE"]), self.name(), self.columns());
+        let kind = self.any(&["KEY", "UNIQUE"]);
+        let name = self.name();
+        let columns = self.columns();
         format!("{kind} {name} ({columns}{})", self.any(&["", "", "", ", id"]))
     }
 
@@ -49,7 +51,8 @@ impl KeyDice {
             3 => format!("CONSTRAINT {table}_ibfk_{}", self.0.random_range(1..5)),
             _ => String::new(),
         };
-        let (name, columns) = (self.any(&["", "", "", "", "", "i", "q"]), self.columns());
+        let name = self.any(&["", "", "", "", "", "i", "q"]);
+        let columns = self.columns();
         let parent = if columns.contains(',') { "id, x" } else { "id" };
         format!("{symbol} FOREIGN KEY {name} ({columns}) REFERENCES parent ({parent})")
     }

@@ -91,7 +91,8 @@ async fn compare(pair: &Pair, histories: &[History]) -> Result<()> {
         let wanted = keys(&pair.source, &history.schema(), history.name).await?;
         let found = keys(&pair.target, &history.schema(), history.in_target(history.name)).await?;
         if found != wanted {
-            let (only_here, only_there) = (&found - &wanted, &wanted - &found);
+            let only_here = &found - &wanted;
+            let only_there = &wanted - &found;
             writeln!(report, "seed {}: {only_here:?} for {only_there:?}", history.seed)?;
             history.statements.iter().try_for_each(|sql| writeln!(report, "  {sql}"))?;
         }
@@ -116,7 +117,8 @@ async fn play(source: impl Into<Version>, target: impl Into<Version>) -> Result<
     let history =
         |seed| History { seed, dice: KeyDice::new(seed), name: "t", statements: Vec::new(), is_damaged: false };
     let mut histories: Vec<History> = (first..first + from_env("DM_KEY_HISTORIES", 8)).map(history).collect();
-    let (mut names, mut rules) = (Vec::new(), String::from("routes:\n"));
+    let mut names = Vec::new();
+    let mut rules = String::from("routes:\n");
     for history in &histories {
         let schema = history.schema();
         pair.on_source(&[&format!("CREATE DATABASE {schema} COLLATE utf8mb4_bin; USE {schema}; {PARENT}")]).await?;
@@ -183,7 +185,8 @@ async fn from_mariadb_to_tidb() -> Result<()> {
 async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, target, true).await?;
     let create = |name, key| format!("CREATE TABLE {name} (p INT, {key} FOREIGN KEY (p) REFERENCES parent (id))");
-    let (implicit, explicit) = (create("a", ""), create("b", "KEY (p),"));
+    let implicit = create("a", "");
+    let explicit = create("b", "KEY (p),");
     pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_bin; USE app", PARENT, &implicit, &explicit]).await?;
     pair.on_source(&["USE app", &create("c", ""), "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1"]).await?;
     pair.mode = "all";

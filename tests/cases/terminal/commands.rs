@@ -11,7 +11,8 @@ async fn commands_answer_without_json() -> Result<()> {
     shop.source.execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
     shop.says("start-task task.yaml", &["Precheck passed", "Task shop started."]).await?;
     shop.soon_says("query-status", &["synced"]).await?;
-    let (master, worker) = (&shop.cluster.master_names()[0], &shop.cluster.worker_names()[0]);
+    let master = &shop.cluster.master_names()[0];
+    let worker = &shop.cluster.worker_names()[0];
     for (line, part) in [
         ("start-task task.yaml", "(error 46014)"),
         ("operate-source show", "WORKER"),

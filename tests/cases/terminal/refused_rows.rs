@@ -19,7 +19,8 @@ async fn refused(shop: &Shop, parts: &[&str]) -> Result<()> {
 
 async fn in_copy_and_replication(target: Version) -> Result<()> {
     let shop = &Shop::start(ServerKind::MariaDb, target).await?;
-    let (source, target) = (&shop.source, &shop.target);
+    let source = &shop.source;
+    let target = &shop.target;
     let resume = async |fix: &str| {
         target.execute(&[fix]).await?;
         shop.says("resume-task shop", &[]).await

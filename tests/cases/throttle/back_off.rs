@@ -23,7 +23,8 @@ async fn only_other_sessions_make_the_source_busy() -> Result<()> {
     })
     .await?;
 
-    let (mut holder, mut waiters) = (pair.source.session().await?, JoinSet::new());
+    let mut holder = pair.source.session().await?;
+    let mut waiters = JoinSet::new();
     holder.query_drop("DO GET_LOCK('busy', 0)").await?;
     for _ in 0..8 {
         let mut conn = pair.source.session().await?;

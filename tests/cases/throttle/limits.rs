@@ -17,7 +17,8 @@ async fn limits_change_without_a_restart_and_survive_a_failover() -> Result<()> 
     task.dmctl("throttle t --copy-rows-per-second 20 --replication-rows-per-second 5").await?;
     task.kill_owner().await?;
     explained(&task, "rate-limit", "`copy-rows-per-second` is 20 rows/s").await?;
-    let (epoch, cluster) = (pair.target.number(EPOCH).await?, task.cluster());
+    let epoch = pair.target.number(EPOCH).await?;
+    let cluster = task.cluster();
 
     let metrics = http::get_within(LIMIT, &cluster.worker_addr(&cluster.worker_names()[0])?, "/metrics").await?.body;
     let series = r#"dm_worker_throttle_limit{task="t",source_id="one",key="copy-rows-per-second",replica=""} 20"#;

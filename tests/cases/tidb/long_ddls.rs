@@ -47,7 +47,8 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
 
     run.abort().await;
     pair.on_target(&[&format!("ADMIN PAUSE DDL JOBS {ours}")]).await?;
-    let (run, resume) = (pair.begin().await?, format!("ADMIN RESUME DDL JOBS {ours}"));
+    let run = pair.begin().await?;
+    let resume = format!("ADMIN RESUME DDL JOBS {ours}");
     until_waiting(&run).await?;
     blocker.query_drop("COMMIT").await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'").await?;
@@ -117,11 +118,14 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
         n_there += n_more;
     }
     let run = pair.begin().await?;
-    let (mut source, mut target) = (pair.source.connect().await?, pair.target.connect().await?);
+    let mut source = pair.source.connect().await?;
+    let mut target = pair.target.connect().await?;
     source.query_drop("ALTER TABLE app.large MODIFY v VARCHAR(20)").await?;
     let is_running =
         format!("SELECT COUNT(*) FROM mysql.tidb_ddl_job WHERE job_id = {}", job(&pair.target, "MODIFY").await?);
-    let (begun, mut lags, mut n_bytes) = (Instant::now(), Vec::new(), 0);
+    let begun = Instant::now();
+    let mut lags = Vec::new();
+    let mut n_bytes = 0;
     while target.query_first::<u64, _>(&is_running).await? != Some(0) {
         let id = lags.len() + 1;
         // 5 MB a second, up to twice the memory

@@ -36,7 +36,8 @@ impl Recorder {
             let answer = tokio::spawn(async move { Answer::of(&mut conn, &sql).await });
             sent.push((job(&self.server, mark).await?, id, answer));
         }
-        let ((second, _, cancelled), (first, connection, killed)) = (sent.remove(1), sent.remove(0));
+        let (second, _, cancelled) = sent.remove(1);
+        let (first, connection, killed) = sent.remove(0);
         nonzero(&self.server, &format!("SELECT COUNT(*) FROM ({}) b", blockers_sql(first, ""))).await?;
         self.record("blockers", &blockers_sql(first, "")).await?;
         self.record("job running", &ddl_jobs::find_sql("dm:first", 0)).await?;

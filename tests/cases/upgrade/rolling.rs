@@ -131,7 +131,8 @@ impl Upgrade {
         for table in ["events", "counter"] {
             contents::same_rows((&self.source, "shop"), (&self.target, "shop"), table).await?;
         }
-        let (mut from, mut to) = (self.source.session().await?, self.target.session().await?);
+        let mut from = self.source.session().await?;
+        let mut to = self.target.session().await?;
         let [merged, shards @ ..] = ["orders", "orders_0", "orders_1"].map(|table| TableName::new("shop", table));
         contents::same_table((&mut from, &shards), (&mut to, &merged)).await
     }

@@ -64,7 +64,8 @@ pub(crate) const MARIADB: &[Damage] = &[
 
 /// Row `n` is damaged in column `cn`. Row -1 is deleted, and row -2 stays intact.
 async fn all_damage_is_reported(source: Version, target: Version, further: &[Damage]) -> Result<()> {
-    let (pair, damages) = (pair(source, target, "validate-interval: 1h").await?, [COMMON, further].concat());
+    let pair = pair(source, target, "validate-interval: 1h").await?;
+    let damages = [COMMON, further].concat();
     script(&pair.source, &create_tables(&damages)).await?;
     let task = start(&pair, 1).await?;
     script(&pair.source, "INSERT INTO replicated SELECT * FROM copied").await?;

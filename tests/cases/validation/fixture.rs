@@ -29,7 +29,8 @@ pub(crate) async fn script(server: &Server, sql: &str) -> Result<()> {
 pub(crate) async fn expect(task: &ValidatedTask, expected: &[&str]) -> Result<()> {
     let mut expected: Vec<String> = expected.iter().map(|line| format!("app.{line}")).collect();
     expected.sort();
-    let (found, status) = (task.differences().await?, task.status().await?);
+    let found = task.differences().await?;
+    let status = task.status().await?;
     let without =
         |all: &[String], others: &[String]| all.iter().filter(|it| !others.contains(it)).cloned().collect::<Vec<_>>();
     ensure!(

@@ -30,14 +30,18 @@ struct Run {
 }
 
 async fn only_damage_is_reported(source: Version, target: Version) -> Result<()> {
-    let (half, seed) = (Duration::from_secs(variable("DM_SOAK", 0)?) / 2, variable("DM_SEED", 1)?);
+    let half = Duration::from_secs(variable("DM_SOAK", 0)?) / 2;
+    let seed = variable("DM_SEED", 1)?;
     let mut pair = pair(source, target, "validate-interval: 1s").await?;
-    let (standby, address) = (replica::start(&pair.source).await?, Middleman::start(pair.source.port()).await?);
+    let standby = replica::start(&pair.source).await?;
+    let address = Middleman::start(pair.source.port()).await?;
     pair.source_port = Some(address.port());
     pair.instance += ", route-rules: [r]";
     pair.sections += ROUTES;
     script(&pair.source, TABLES).await?;
-    let (task, rng, began) = (start(&pair, 2).await?, StdRng::seed_from_u64(seed), Instant::now());
+    let task = start(&pair, 2).await?;
+    let rng = StdRng::seed_from_u64(seed);
+    let began = Instant::now();
     let mut run = Run { task, pair, rng, n_phases: 0, n_kills: 0, n_transactions: 0 };
     run.write_for(half).await.context("before the failover")?;
 
@@ -68,7 +72,8 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
 
 impl Run {
     async fn write_for(&mut self, duration: Duration) -> Result<()> {
-        let (began, min_phases) = (Instant::now(), self.n_phases + DDLS.len() / 2);
+        let began = Instant::now();
+        let min_phases = self.n_phases + DDLS.len() / 2;
         let writer = workload::write(&self.pair.source, &mut self.rng).await?;
         while self.n_phases < min_phases || began.elapsed() < duration {
             if let Err(error) = writer.go_on(20).await {
@@ -105,7 +110,8 @@ impl Run {
             contents::same_rows((source, "app"), (target, "app"), table).await?;
         }
         let [shards @ .., merged] = ["shard_even", "shard_odd", "merged"].map(|it| dm_model::TableName::new("app", it));
-        let (mut from, mut to) = (source.session().await?, target.session().await?);
+        let mut from = source.session().await?;
+        let mut to = target.session().await?;
         contents::same_table((&mut from, shards.as_slice()), (&mut to, &merged)).await
     }
 

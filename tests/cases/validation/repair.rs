@@ -59,7 +59,8 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
     let columns: Vec<_> = damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
     let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
     let rows: Vec<_> = (0..=damages.len()).map(|id| format!("({id}, {values})")).collect();
-    let (columns, rows) = (columns.join(","), rows.join(","));
+    let columns = columns.join(",");
+    let rows = rows.join(",");
     let tables = format!(
         "CREATE TABLE t (id INT PRIMARY KEY, {columns}); INSERT INTO t VALUES {rows};
          CREATE TABLE keyless (id INT, {columns}); INSERT INTO keyless VALUES {rows}"
@@ -133,7 +134,8 @@ async fn a_repair_overwrites_no_newer_change() -> Result<()> {
 async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
     let tables = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)";
     let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = 9 WHERE id < 3").await?;
-    let (mut changer, mut locker) = (pair.source.session().await?, pair.target.session().await?);
+    let mut changer = pair.source.session().await?;
+    let mut locker = pair.target.session().await?;
     changer.query_drop("BEGIN; UPDATE app.t SET n = 1 WHERE id = 1").await?;
     locker.query_drop("BEGIN; UPDATE app.t SET n = 8 WHERE id = 2").await?;
     task.dmctl("validation repair t --all").await?;

@@ -77,7 +77,8 @@ const PERIOD: Duration = Duration::from_millis(75);
 pub(crate) async fn write(source: &Server, rng: &mut StdRng) -> Result<Writer> {
     let mut writer = Writer::default();
     for _ in 0..N_CLIENTS {
-        let (conn, rng) = (source.session().await?, StdRng::seed_from_u64(rng.random()));
+        let conn = source.session().await?;
+        let rng = StdRng::seed_from_u64(rng.random());
         writer.add(|control| client(conn, rng, control));
     }
     Ok(writer)

@@ -113,9 +113,11 @@ impl Records {
 
     /// Checks every difference that was ever stored, and every table that is not compared.
     pub(crate) async fn expect(&self, expected: &[&str]) -> Result<()> {
-        let (mut store, mut lines) = (self.store().await?, Vec::new());
+        let mut store = self.store().await?;
+        let mut lines = Vec::new();
         for stored in store.differences(Selection::default(), 100).await? {
-            let (it, state) = (stored.difference, Some(stored.state).filter(|it| *it != DifferenceState::Open));
+            let it = stored.difference;
+            let state = Some(stored.state).filter(|it| *it != DifferenceState::Open);
             let words = [it.source.table, format!("{:?}", it.kind), it.key.to_string()].into_iter().chain(it.columns);
             lines.push(words.chain(state.map(|it| it.as_str().to_owned())).collect::<Vec<_>>().join(" "));
         }

@@ -24,7 +24,8 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     let tables = "CREATE TABLE f_keyless SELECT 1 id; CREATE TABLE f_parts (id INT PRIMARY KEY) PARTITION BY RANGE (id)
         (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9)) SELECT 1 id";
     script(&pair.source, tables).await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.run_pass().await?;
     let ddls = "TRUNCATE a_2; DROP TABLE b_2; DROP TABLE f_dropped; CREATE TABLE f_dropped (id INT PRIMARY KEY);
         TRUNCATE f_renamed; RENAME TABLE f_renamed TO moved; TRUNCATE f_keyless; INSERT INTO f_keyless VALUES (1);
@@ -60,7 +61,8 @@ async fn rows_kept_after_a_ddl_are_not_extra_in_tidb() -> Result<()> {
 async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
     let pair = pair(Version::MARIADB_10_11, target, FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY) SELECT seq id, 0 a, 0 b FROM seq_1_to_3").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     script(&pair.target, "UPDATE t SET a = 1").await?;
     records.run_pass().await?;
     records.store().await?.mark(Selection::default(), DifferenceState::Ignored, "").await?;

@@ -61,7 +61,8 @@ async fn small_tables(version: Version) -> Result<()> {
 async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom() -> Result<()> {
     let pair = mariadb_pair("").await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     let until = async |what, percent| records.until(what, |it| it.budget.percent() == percent).await;
     records.until("the first pass ends", |it| it.finished_pass == 1 && it.budget == Budget::default()).await?;
     // The lock keeps the pass from ending.
@@ -72,7 +73,8 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
 
     // Many threads of DM's own account, and then a single one of an application.
     for (n_clients, first) in [(10, "DO 0"), (1, "USE app")] {
-        let (mut gate, script) = (pair.source.session().await?, [first, "DO GET_LOCK('gate', 600)"]);
+        let mut gate = pair.source.session().await?;
+        let script = [first, "DO GET_LOCK('gate', 600)"];
         gate.query_drop("DO GET_LOCK('gate', 600)").await?;
         let load = futures::future::try_join_all((0..n_clients).map(|_| pair.on_source(&script)));
         tokio::try_join!(load, async {
@@ -92,7 +94,8 @@ async fn a_source_that_allows_few_connections_is_validated_within_the_budget() -
     let pair = mariadb_pair("worker-count: 16").await?;
     let tables = (0..16).map(|n| format!("CREATE TABLE t{n} (id INT PRIMARY KEY) SELECT seq id FROM seq_1_to_2000"));
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.until("the first pass ends", |it| it.finished_pass == 1).await?;
     run.drain().await?;
     pair.on_source(&["ALTER USER CURRENT_USER() WITH MAX_USER_CONNECTIONS 10"]).await?;

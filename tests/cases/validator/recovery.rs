@@ -13,7 +13,8 @@ use crate::validator::fixture::{FULL, Records, mariadb_pair, script, while_writi
 async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_9").await?;
-    let (mut run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let mut run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     let mut store = records.store().await?;
     records.validated(&pair.source).await?;
     for (id, purges, n_rows_compared) in [(1, false, 9), (2, true, 18)] {
@@ -52,7 +53,8 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
         )
         .await?;
     }
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     script(&pair.target, "DELETE FROM gone; DELETE FROM rekeyed; DELETE FROM fixed").await?;
     records.run_pass().await?;
     let ddls = "DROP TABLE gone; ALTER TABLE rekeyed DROP PRIMARY KEY, ADD PRIMARY KEY (k);
@@ -86,7 +88,8 @@ async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()
     replica.execute_as_root(&[&follow, "START SLAVE"]).await?;
     pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     run.drain().await?;
 
@@ -124,7 +127,8 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
     pair.instance += ", filter-rules: [f]";
     pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], action: Ignore}}";
     script(&pair.source, "CREATE TABLE busy (id INT); CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 id").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.busy WRITE").await?;

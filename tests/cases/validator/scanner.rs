@@ -18,7 +18,8 @@ async fn a_result_is_complete_or_an_error() -> Result<()> {
         "SELECT 1 FROM DUAL WHERE FALSE",
         "SELECT REPEAT(x'fe', 1 << 8 * seq) FROM app.seq_0_to_3",
     ] {
-        let (mut found, mut expected) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut expected = Vec::new();
         scanner.read_rows(sql, |row| found.push(owned(row))).await?;
         inspector.read_rows(sql, |row| expected.push(owned(row))).await?;
         ensure!(found == expected, "{sql}");

@@ -20,7 +20,8 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
     script(&pair.source, tables).await?;
     pair.on_target(&["CREATE DATABASE app", "CREATE TABLE app.sorted (k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)"])
         .await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     let status = records.until("the first pass ends", |it| it.finished_pass == 1).await?;
     ensure!((status.verdict(None), status.n_pass_rows) == (Verdict::Valid, 42_005), "{status:?}");
 
@@ -84,7 +85,8 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
     let sources = [pair.source_yaml(), config_text::source("two", &config_text::database(second.port()), false)];
     let runs = [Subtask::new(&task, &sources[0]).run(1)?, Subtask::new(&task, &sources[1]).run(1)?];
     runs.iter().for_each(|run| run.set_peers(&sources));
-    let (one, two) = (Records::new(&task, &sources[0])?, Records::new(&task, &sources[1])?);
+    let one = Records::new(&task, &sources[0])?;
+    let two = Records::new(&task, &sources[1])?;
     two.validated(&second).await?;
     one.validated(&pair.source).await?;
 
@@ -107,7 +109,8 @@ async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
         script(&pair.source, &format!("{}; INSERT INTO {table} VALUES ('?'), ('é')", create(charset))).await?;
         script(&pair.target, &create("utf8mb4")).await?;
     }
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     script(&pair.target, "UPDATE a SET k = '中' WHERE k = 'é'; UPDATE b SET k = '😀' WHERE k = 'é'").await?;
     records.run_pass().await?;
     records.expect(&["a Extra k=中", "a Missing k=é", "b Extra k=😀", "b Missing k=é"]).await?;

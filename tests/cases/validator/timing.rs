@@ -40,7 +40,8 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
          INSERT INTO t VALUES (0, 0, {values}), (1, 0, {values}); INSERT INTO keyless SELECT * FROM t"
     );
     script(&pair.source, &tables).await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     let writes = "UPDATE t SET n = #, id = -id; UPDATE keyless SET n = #;
                   INSERT INTO c VALUES (#, 1); DELETE FROM p; INSERT INTO p VALUES (1)";
     let passes = async {
@@ -92,7 +93,8 @@ async fn hot_rows_are_reported_only_when_damaged_in_tidb() -> Result<()> {
 async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0)").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     let set = ["wait_point = AFTER_SYNC", "timeout = 600000", "enabled = ON", "enabled = OFF"]
         .map(|it| format!("SET GLOBAL rpl_semi_sync_master_{it}"));
@@ -117,7 +119,8 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
 async fn the_rows_of_an_xa_transaction_are_compared_after_its_commit() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT)").await?;
-    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let run = pair.begin().await?;
+    let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     script(&pair.target, "CREATE TRIGGER damage BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 9").await?;
     let mut conn = pair.source.session().await?;

@@ -46,8 +46,10 @@ async fn main() -> Result<()> {
     }
     let mut file = File::default();
     if arguments.is_empty() {
-        let (mysql, mariadb) = (MySql::start().await?, MariaDb::start().await?);
-        let (mut mysql, mut mariadb) = (mysql.root().await?, mariadb.root().await?);
+        let mysql = MySql::start().await?;
+        let mariadb = MariaDb::start().await?;
+        let mut mysql = mysql.root().await?;
+        let mut mariadb = mariadb.root().await?;
         let (of_mysql, of_mariadb) = tokio::try_join!(read(&mut mysql), read(&mut mariadb))?;
         of_mysql.into_iter().chain(of_mariadb).for_each(|(name, table)| file.add(&name, table));
     }
@@ -77,7 +79,8 @@ async fn read(conn: &mut Conn) -> Result<Vec<(String, Table)>> {
         sql.replace("ORDER BY id", "ORDER BY collation_name LIKE '%0900%', id")
     };
     let collations: Vec<(String, String)> = conn.query(sql).await?;
-    let (mut tables, mut roots) = (Vec::new(), BTreeMap::new());
+    let mut tables = Vec::new();
+    let mut roots = BTreeMap::new();
     for (charset, collation) in collations {
         if !has_table(&charset, &collation) {
             continue;

@@ -33,7 +33,9 @@ fn erased(weights: &Weights, contractions: &[Contraction]) -> BTreeSet<Weight> {
         let left =
             |all: &[Weight]| -> Vec<Weight> { all.iter().filter(|one| !erased.contains(*one)).cloned().collect() };
         let of = |c: &u32| left(weights.get(c).map(Vec::as_slice).unwrap_or_default());
-        let (both, first, second) = (left(both), of(first), of(second));
+        let both = left(both);
+        let first = of(first);
+        let second = of(second);
         if both == [first.clone(), second.clone()].concat() {
             continue;
         }

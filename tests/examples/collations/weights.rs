@@ -67,7 +67,9 @@ pub(crate) async fn contractions(
     condition: &str,
 ) -> Result<Vec<Contraction>> {
     let of = |text: &str| expression(text, charset, collation);
-    let (both, first, second) = (of("CONCAT(x.c, y.c)"), of("x.c"), of("y.c"));
+    let both = of("CONCAT(x.c, y.c)");
+    let first = of("x.c");
+    let second = of("y.c");
     let sql = format!(
         "SELECT x.n, y.n, {both} FROM weights.characters x JOIN weights.characters y ON {condition} \
          WHERE {both} <> CONCAT({first}, {second})"

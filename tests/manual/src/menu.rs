@@ -22,7 +22,8 @@ static JARGON: LazyLock<Regex> = LazyLock::new(|| {
 /// Every page of `summary` whose folder is not the first word of its section, as a sentence. The pages before the first
 /// section are in `docs/` itself.
 pub fn misplaced(summary: &str) -> Vec<String> {
-    let (mut folder, mut found) = (String::new(), Vec::new());
+    let mut folder = String::new();
+    let mut found = Vec::new();
     // The first line is the title of the menu.
     for line in summary.lines().skip(1) {
         if let Some(title) = line.strip_prefix("# ") {
@@ -41,7 +42,9 @@ pub fn misplaced(summary: &str) -> Vec<String> {
 pub fn violations(summary: &str, pages: &[Source]) -> Vec<String> {
     let parts: Vec<&str> = summary.split("\n# ").take_while(|part| !part.starts_with("Reference")).collect();
     let groups: Vec<&str> = parts.iter().copied().skip_while(|part| !part.starts_with("Tutorials")).skip(1).collect();
-    let (mut found, mut n_pages, mut n_words) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut n_pages = 0;
+    let mut n_words = 0;
     for page in pages {
         let path = page.path.display().to_string();
         let is_in = |parts: &[&str]| parts.iter().any(|part| part.contains(&format!("({path})")));

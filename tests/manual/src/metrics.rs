@@ -107,7 +107,8 @@ fn calls(file: &File) -> impl Iterator<Item = Call<'_>> {
     file.groups.iter().filter_map(|group| {
         let arguments = file.arguments(group);
         let [name, second, _, ..] = arguments.as_slice() else { return None };
-        let (name, second) = (tokens::string(name)?, tokens::string(second)?);
+        let name = tokens::string(name)?;
+        let second = tokens::string(second)?;
         Some(Call { callees: &group.callees, name, second, rest: arguments[2..].to_vec() })
     })
 }

@@ -65,7 +65,8 @@ fn reference_of_metrics_is_current() -> Result<()> {
 
 #[test]
 fn reference_of_privileges_is_current() -> Result<()> {
-    let (title, page) = ("# Grant privileges\n", "move/grants.md");
+    let title = "# Grant privileges\n";
+    let page = "move/grants.md";
     let text = fs::read_to_string(root().join("docs").join(page))?;
     expect_after(title, page, &privileges::render(text.strip_prefix(title).context("find the title")?)?)
 }
@@ -116,7 +117,8 @@ fn book_keeps_the_limits_of_the_how_to_section() -> Result<()> {
 
 #[test]
 fn tutorial_for_production_prints_what_the_guide_shows() -> Result<()> {
-    let (guide, home) = (root().join("docs/move/migrate.md"), tempfile::tempdir()?);
+    let guide = root().join("docs/move/migrate.md");
+    let home = tempfile::tempdir()?;
     let transcript = tutorial::run(&guide, &programs()?, home.path())?;
     println!("{transcript}");
     let page = fs::read_to_string(guide)?;

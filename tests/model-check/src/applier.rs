@@ -76,7 +76,9 @@ impl Applier {
     }
 
     fn attempt(&self, epoch: Epoch, task: &Task) -> Attempt {
-        let (applier, row_version, batch_crc) = (self.row.applier, self.row_version(task), task.batch_crc());
+        let applier = self.row.applier;
+        let row_version = self.row_version(task);
+        let batch_crc = task.batch_crc();
         Attempt { applier, cluster_id: cluster(), epoch, row_version, batch_crc }
     }
 
@@ -151,7 +153,8 @@ impl Ownership {
         match applier.stage.clone() {
             Stage::Answered => {
                 let row_version = applier.row_version(&task) + 1;
-                let (is_alive, mark) = (applier.is_alive(target), applier.mark);
+                let is_alive = applier.is_alive(target);
+                let mark = applier.mark;
                 Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version);
                 // Where somebody has compared since COMMIT was sent, the applier looks again, on a new connection if it must.
                 let looks = self.acknowledged.is_doubtful(mark) && !scenario.rules.is(Mutant::TrustsLateAnswer);
@@ -300,7 +303,8 @@ impl Ownership {
 
     /// `BEGIN; fence; statements`, and what the fence's reply means (rule 2).
     fn send(&mut self, scenario: &Scenario, target: &mut Target, at: u16, task: &Task) -> Result<Went, String> {
-        let (rules, epoch) = (scenario.rules, self.epoch);
+        let rules = scenario.rules;
+        let epoch = self.epoch;
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
         if !applier.is_alive(target) {
             applier.abandon(target, InFlight::Nothing);
@@ -438,7 +442,8 @@ impl Ownership {
 
     /// The packet arrives. Where the fence holds, the statement begins.
     fn send_ddl(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Went {
-        let (rules, epoch) = (scenario.rules, self.epoch);
+        let rules = scenario.rules;
+        let epoch = self.epoch;
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Went::On };
         let Some((attempt, packet)) = applier.packet(epoch, rules) else { return Went::On };
         let Some(id) = applier.id().filter(|id| target.is_alive(*id)) else {

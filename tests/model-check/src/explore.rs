@@ -145,7 +145,8 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
     let mut kinds: BTreeMap<&'static str, usize> = BTreeMap::new();
     let mut edges: Vec<(u32, u32)> = Vec::new();
     let mut ends: Vec<u32> = Vec::new();
-    let (mut n_steps, mut bounded) = (0, false);
+    let mut n_steps = 0;
+    let mut bounded = false;
     let first = model.start();
     seen.insert(fingerprint(&first), 0);
     let mut waiting: std::collections::VecDeque<(u32, M::State)> = [(0, first)].into();
@@ -198,7 +199,8 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
         },
         None => Outcome::Holds,
     };
-    let (n_states, n_ends) = (nodes.len(), ends.len());
+    let n_states = nodes.len();
+    let n_ends = ends.len();
     Report { outcome, n_states, n_steps, n_ends, depth, seconds: began.elapsed().as_secs_f64(), kinds }
 }
 

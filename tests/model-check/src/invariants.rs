@@ -45,7 +45,8 @@ pub(crate) fn check(scenario: &Scenario, state: &State) -> Result<(), String> {
     let store = &state.target.store;
     exactly_once(scenario, store)?;
     if !state.regressed && state.leader.reported > store.max_low() {
-        let (reported, low_watermark) = (state.leader.reported, store.max_low());
+        let reported = state.leader.reported;
+        let low_watermark = store.max_low();
         return Err(format!("S6: transaction {reported} is reported, the progress rows say {low_watermark}"));
     }
     Ok(())
@@ -76,7 +77,8 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
     }
     for (idx, later) in store.effects.iter().enumerate() {
         for earlier in &store.effects[..idx] {
-            let (first, second) = (number(*earlier), number(*later));
+            let first = number(*earlier);
+            let second = number(*later);
             if first > second && conflict(scenario, first, second) {
                 return Err(format!("S5: transaction {first} took effect before transaction {second}"));
             }

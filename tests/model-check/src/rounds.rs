@@ -207,7 +207,8 @@ impl Model for Rounds {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let (end, mut steps) = (state.binlog.len(), vec![Step::Crash]);
+        let end = state.binlog.len();
+        let mut steps = vec![Step::Crash];
         if end < self.scenario.n_transactions {
             let events = self.scenario.next_events(&state.binlog, self.source_at(state, end));
             steps.extend(events.into_iter().map(|(event, rows)| Step::Source(event, rows)));

@@ -185,7 +185,8 @@ impl Streams {
 
     fn read(&self, run: &mut Run, stream: usize) {
         run.read += 1;
-        let (number, entry) = (run.read, self.entry(run.read.into()));
+        let number = run.read;
+        let entry = self.entry(run.read.into());
         let was_committed = run.resumed & (1 << number) != 0;
         run.resumed &= !up_to(number);
         if was_committed {
@@ -198,7 +199,8 @@ impl Streams {
                     .filter(|table| self.rules.owner(run.rows[*table], stream as u8, asked) == owner),
             )
         };
-        let (own, others) = (of(Owner::This), of(Owner::Other));
+        let own = of(Owner::This);
+        let others = of(Owner::Other);
         let passes = if self.is(Mutant::PassesUnsavedSuspension) { 0 } else { others & run.unsaved() };
         let (applies, suspends) = match entry {
             Entry::ShardDdl(_) => (own, own),
@@ -217,7 +219,8 @@ impl Streams {
     }
 
     fn commit(&self, mut state: State, (stream, run): (usize, Run), number: usize) -> Option<Result<State, String>> {
-        let (work, entry) = (run.pending[number]?, self.entry(number));
+        let work = run.pending[number]?;
+        let entry = self.entry(number);
         let conflicting = set_of((1..number).filter(|earlier| self.entry(*earlier).conflicts_with(entry)));
         let is_in_way = |earlier: usize| {
             run.pending[earlier].is_some_and(|it| {
@@ -248,7 +251,8 @@ impl Streams {
     fn suspend(&self, state: &mut State, table: usize) -> Option<()> {
         let stream = stream_of(state.known[table])?;
         require(std::mem::take(&mut state.may_suspend) && state.runs[stream].is_none() && self.changes(table) != 0)?;
-        let (mut known, mut committed) = (state.known, state.progress[stream]);
+        let mut known = state.known;
+        let mut committed = state.progress[stream];
         if self.is(Mutant::ForgetsCommittedAbove) {
             committed.above = 0;
         }
@@ -274,7 +278,8 @@ impl Streams {
     }
 
     fn meet(&self, state: &mut State, stream: usize) -> Option<()> {
-        let (main, run) = (state.runs[MAIN]?, state.runs[stream].filter(|_| stream != MAIN)?);
+        let main = state.runs[MAIN]?;
+        let run = state.runs[stream].filter(|_| stream != MAIN)?;
         require(run.low_watermark() == run.read || self.is(Mutant::ReturnsUncommitted))?;
         state.notify(stream);
         let halt = |run: Run| Halt {
@@ -421,7 +426,8 @@ impl Run {
 
     /// Keeps of its rows only what decides about later transactions, so that fewer states differ.
     fn forget_past(&mut self, stream: usize) {
-        let (read, unsaved) = (self.read, self.unsaved());
+        let read = self.read;
+        let unsaved = self.unsaved();
         for table in (0..N_TABLES).filter(|table| unsaved & (1 << table) == 0) {
             let Progress { low, above } = self.rows[table].map(|row| row.progress).unwrap_or_default();
             let progress = Progress { low: low.max(read), above: above & !up_to(read) };

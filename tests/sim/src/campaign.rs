@@ -100,7 +100,8 @@ fn one(seed: u64, mutant: Option<Mutant>) -> (BTreeMap<&'static str, u64>, Optio
 }
 
 fn report(outcome: &Outcome, what: &str, mutant: Option<Mutant>) -> String {
-    let (landmarks, events) = (outcome.summary.landmarks.join("\n"), outcome.summary.last_events.join("\n"));
+    let landmarks = outcome.summary.landmarks.join("\n");
+    let events = outcome.summary.last_events.join("\n");
     let with = mutant.map(|mutant| format!(" --mutant {mutant:?}")).unwrap_or_default();
     format!(
         "the last faults:\n{landmarks}\nthe last events:\n{events}\nseed {}: {what}\nreplay: cargo run -p dm-sim -- --seed {}{with}",

@@ -257,7 +257,8 @@ pub fn end() -> Summary {
     let text = |events: &VecDeque<(Duration, Event)>| {
         events.iter().map(|(at, event)| format!("{:>9.3} {event:?}", at.as_secs_f64())).collect()
     };
-    let (last_events, landmarks) = (text(&history.kept), text(&history.landmarks));
+    let last_events = text(&history.kept);
+    let landmarks = text(&history.landmarks);
     Summary { violation: history.violation, last_events, landmarks, counts: history.counts }
 }
 

@@ -185,7 +185,8 @@ impl RaftLogStorage<SimConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         if mutants::is(Mutant::VoteNotSynced) {
-            let (node, vote) = (self.shared.node, *vote);
+            let node = self.shared.node;
+            let vote = *vote;
             history::record(Event::VoteSafe {
                 node,
                 term: vote.leader_id.term,

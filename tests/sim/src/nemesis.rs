@@ -176,7 +176,8 @@ fn partition(masters: &[u64], span: Duration) {
 }
 
 fn one_way(masters: &[u64], span: Duration) {
-    let (from, to) = (pick(masters), pick(masters));
+    let from = pick(masters);
+    let to = pick(masters);
     if from != to {
         fault(format!("m{from} is not heard by m{to} for {span:?}"));
         cut_for(vec![(Addr::Master(from), Addr::Master(to))], span);
@@ -219,7 +220,8 @@ fn clock(node: u64) {
 
 /// A planned change of the leader, asked of whoever leads.
 fn transfer(masters: &[u64]) {
-    let (from, to) = (pick(masters), pick(masters));
+    let from = pick(masters);
+    let to = pick(masters);
     fault(format!("transfer from m{from} to m{to}"));
     spawn_in(ProcessId(0), ask_to_hand_over(from, to));
 }
@@ -237,7 +239,8 @@ fn there_and_back(masters: Vec<u64>) {
     spawn_in(ProcessId(0), async move {
         let Some(from) = who_leads(&masters).await else { return };
         let others: Vec<u64> = masters.into_iter().filter(|node| *node != from).collect();
-        let (to, stay) = (pick(&others), Duration::from_millis(runtime::draw(|rng| rng.u64(50..=500))));
+        let to = pick(&others);
+        let stay = Duration::from_millis(runtime::draw(|rng| rng.u64(50..=500)));
         fault(format!("transfer from m{from} to m{to}, and back after {stay:?}"));
         ask_to_hand_over(from, to).await;
         sleep(stay).await;

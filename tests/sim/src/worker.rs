@@ -79,7 +79,8 @@ pub async fn run(number: u64, n_masters: u64) {
 
 impl Worker {
     async fn attach(&mut self, master: u64) -> Option<Streams> {
-        let (me, it) = (Addr::Worker(self.number), Addr::Master(master));
+        let me = Addr::Worker(self.number);
+        let it = Addr::Master(master);
         let (up, inbox) = pipe(me, it);
         let (outbox, mut down) = pipe(it, me);
         let hello = wire::Hello {

@@ -94,7 +94,8 @@ fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
         let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
         history::panicked(text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default());
     }
-    let (trace, n_polls) = (runtime::trace(), runtime::n_polls());
+    let trace = runtime::trace();
+    let n_polls = runtime::n_polls();
     network::reset();
     runtime::end();
     mutants::set(None);

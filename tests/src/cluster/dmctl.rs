@@ -151,7 +151,8 @@ impl Dmctl {
 
 /// The dry run that shows the findings of the items `names` for a cutover or rehearsal with `args`.
 fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
-    let (mut words, mut rest) = (Vec::new(), args.iter());
+    let mut words = Vec::new();
+    let mut rest = args.iter();
     while let Some(word) = rest.next() {
         let flag = word.split('=').next().unwrap_or_default();
         // Only the findings of Data need a comparison.

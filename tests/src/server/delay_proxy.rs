@@ -77,7 +77,8 @@ async fn serve(
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     let n_replies = AtomicUsize::new(0);
     tokio::try_join!(
         forward(from_client, to_server, round_trip / 2, &n_requests),

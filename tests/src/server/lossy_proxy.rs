@@ -70,11 +70,13 @@ impl LossyProxy {
         let listener = TcpListener::bind((listen, 0)).await?;
         let port = listener.local_addr()?.port();
         let script = Arc::new(Mutex::new(Script { text: b"COMMIT".to_vec(), next: VecDeque::new() }));
-        let (shared, seen) = (Arc::clone(&script), watch::Sender::new(Seen::Answering));
+        let shared = Arc::clone(&script);
+        let seen = watch::Sender::new(Seen::Answering);
         let seen_by_all = seen.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let (script, seen) = (Arc::clone(&shared), seen_by_all.clone());
+                let script = Arc::clone(&shared);
+                let seen = seen_by_all.clone();
                 tokio::spawn(async move {
                     // An error is a closed connection, which is what this proxy is about.
                     let server = SocketAddr::from(([127, 0, 0, 1], server_port));

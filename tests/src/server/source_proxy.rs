@@ -54,10 +54,13 @@ impl Middleman {
         let plan = Arc::new(Mutex::new(None));
         let (cut, cuts) = watch::channel(0);
         let (held, holds) = watch::channel(None);
-        let (to, harms) = (Arc::clone(&server), Arc::clone(&plan));
+        let to = Arc::clone(&server);
+        let harms = Arc::clone(&plan);
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let (to, harms, mut cuts) = (to.load(Ordering::Relaxed), Arc::clone(&harms), cuts.clone());
+                let to = to.load(Ordering::Relaxed);
+                let harms = Arc::clone(&harms);
+                let mut cuts = cuts.clone();
                 cuts.mark_unchanged();
                 let holds = holds.clone();
                 tokio::spawn(async move {

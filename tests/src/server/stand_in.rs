@@ -89,7 +89,8 @@ impl StandIn {
     /// Begins as a TiDB that hides behind the version of a MySQL, and on which KILL has no effect.
     pub async fn start(mysql_port: u16) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (port, script) = (listener.local_addr()?.port(), Arc::default());
+        let port = listener.local_addr()?.port();
+        let script = Arc::default();
         let shared = Arc::clone(&script);
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -137,7 +138,8 @@ async fn relay(mut client: TcpStream, mysql_port: u16, script: Arc<Mutex<Script>
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, mysql_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let requests = async {
         let mut pending = Vec::new();
         while from_client.read_buf(&mut pending).await? > 0 {

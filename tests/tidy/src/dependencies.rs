@@ -465,7 +465,8 @@ pub fn violations(graph: &Graph) -> Vec<String> {
 pub fn worker_links(graph: &Graph, worker_crates: &BTreeSet<String>) -> Vec<String> {
     let mut found = Vec::new();
     for program in WITHOUT_WORKER {
-        let (mut pending, mut seen) = (vec![program], BTreeSet::new());
+        let mut pending = vec![program];
+        let mut seen = BTreeSet::new();
         while let Some(name) = pending.pop() {
             for dep in graph.get(name).into_iter().flatten() {
                 if worker_crates.contains(dep) {

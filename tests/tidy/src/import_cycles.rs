@@ -116,7 +116,8 @@ impl Crate {
             }
             let n_common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
             if n_common < from.len() && n_common < to.len() {
-                let (user, used) = (from[..=n_common].to_vec(), to[..=n_common].to_vec());
+                let user = from[..=n_common].to_vec();
+                let used = to[..=n_common].to_vec();
                 uses.insert((user.clone(), used.clone(), format!("{} -> {}", from.join("::"), path.join("::"))));
                 edges.entry(user).or_default().insert(used);
             }
@@ -142,7 +143,8 @@ impl Crate {
     /// The module in which the thing at this path is written down. `n_hops` ends imports that lead to each other.
     fn owner(&self, path: &[String], n_hops: u8) -> Module {
         for n in 0..path.len() {
-            let (module, name) = (path[..n].to_vec(), &path[n]);
+            let module = path[..n].to_vec();
+            let name = &path[n];
             let is_module = self.modules.contains(&path[..=n]);
             if let Some(real) = self.imports.get(&(module, name.clone())).filter(|_| !is_module && n_hops > 0) {
                 return self.owner(&[real.as_slice(), &path[n + 1..]].concat(), n_hops - 1);
@@ -154,7 +156,8 @@ impl Crate {
 }
 
 fn reachable<'a>(edges: &'a BTreeMap<Module, BTreeSet<Module>>, from: &'a Module) -> BTreeSet<&'a Module> {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(module) = next.pop() {
         next.extend(edges.get(module).into_iter().flatten().filter(|to| seen.insert(*to)));
     }

@@ -130,7 +130,8 @@ fn options(attributes: &[Attribute], attribute: &str) -> Options {
 
 /// Our macros declare the values of an enum as `Variant => "spelling"`.
 fn spellings(tokens: TokenStream) -> Shape {
-    let (mut shape, mut follows_arrow) = (Shape::new(), false);
+    let mut shape = Shape::new();
+    let mut follows_arrow = false;
     for token in tokens {
         match &token {
             TokenTree::Group(group) => shape.extend(spellings(group.stream())),

@@ -50,7 +50,9 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
             };
             let same_name = mentions.get(item.name.as_str()).into_iter().flatten();
             if !same_name.filter(|(file, mention)| item.fits(mention, file.impl_at(mention.line))).any(is_use) {
-                let (path, line, name) = (home.path.display(), item.lines.start(), &item.name);
+                let path = home.path.display();
+                let line = item.lines.start();
+                let name = &item.name;
                 found.push(format!("{path}:{line}: nothing uses `{name}`: delete it, or mark it `#[cfg(test)]`"));
             }
         }
@@ -59,7 +61,8 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
 }
 
 fn depends_on(crates: &Crates, user: &Path, used: &Path) -> bool {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![user]);
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![user];
     while let Some(folder) = pending.pop() {
         pending.extend(crates.get(folder).into_iter().flatten().map(PathBuf::as_path).filter(|it| seen.insert(*it)));
     }
@@ -221,7 +224,8 @@ impl<'a> File<'a> {
         let tokens = Vec::from_iter(tokens);
         let mut is_import = false;
         for (i, token) in tokens.iter().enumerate() {
-            let (before, after) = (&tokens[..i], &tokens[i + 1..]);
+            let before = &tokens[..i];
+            let after = &tokens[i + 1..];
             match token {
                 TokenTree::Ident(word) if word == "use" => is_import = !is_punct(after.first(), '<'),
                 TokenTree::Punct(mark) if mark.as_char() == ';' => is_import = false,

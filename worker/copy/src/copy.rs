@@ -200,7 +200,8 @@ pub(super) async fn pair(
     readers: Arc<Readers>,
     mut writer: Writer,
 ) -> (Writer, PairEnd) {
-    let (mut small, mut readers) = (SmallChunks::new(&round, number), Some(readers));
+    let mut small = SmallChunks::new(&round, number);
+    let mut readers = Some(readers);
     let _ending = round.ending.clone().drop_guard();
     let end = loop {
         if let Some(end) = Box::pin(small.wait_until_admitted(&mut writer)).await {
@@ -257,7 +258,9 @@ async fn chunk_pair<'a>(
     writer: &mut Writer,
     small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
-    let (name, (tx, rx), to_read) = (table.copy.mapping().source(), mpsc::channel(QUEUE), job.clone());
+    let name = table.copy.mapping().source();
+    let (tx, rx) = mpsc::channel(QUEUE);
+    let to_read = job.clone();
     let read = pin!(async move {
         let Some(pool) = readers.as_deref() else { return ReadEnd::Expired };
         let end = round.scans.read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, pool, tx)).await;
@@ -279,7 +282,8 @@ async fn transfer(
     read: impl Future<Output = ReadEnd>,
     write: impl Future<Output = WriteEnd>,
 ) -> Option<PairEnd> {
-    let (mut read, mut write) = (pin!(read), pin!(write));
+    let mut read = pin!(read);
+    let mut write = pin!(write);
     let (read, write) = tokio::select! {
         biased;
         write = &mut write => match write {
@@ -363,7 +367,8 @@ async fn read_page(
     let mut open = OpenBatch::default();
     let last = loop {
         let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
-        let (values, before) = (values(&row), open.n_bytes);
+        let values = values(&row);
+        let before = open.n_bytes;
         open.add(&values, table, round.statement_bytes).map_err(failed)?;
         if chunk.is_replicated {
             open.delete_first(&values, &table.copy).map_err(failed)?;

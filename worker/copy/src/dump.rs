@@ -100,7 +100,8 @@ async fn dump(
 
 /// Stages all files of one snapshot, and reports the progress.
 async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<Attempt>) -> Result<Summary, Error> {
-    let (started_at, options) = (now(), CopyOptions::of(&resolved.config)?);
+    let started_at = now();
+    let options = CopyOptions::of(&resolved.config)?;
     let files = resolved.config.dump.files();
     let Snapshot { mut view, databases, tables } =
         Box::pin(Snapshot::open(context, resolved, files.n_threads, options.consistency)).await?;
@@ -115,7 +116,8 @@ async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<
     for reader in view.readers {
         readers.spawn(Arc::clone(&queue).work(reader, context.cell.clone()));
     }
-    let (begun, mut meter) = (Instant::now(), CopyMeter::default());
+    let begun = Instant::now();
+    let mut meter = CopyMeter::default();
     while !readers.is_empty() {
         if let Ok(Some(ended)) = timeout(REPORT_EVERY, readers.join_next()).await {
             chunks::joined(ended).await?;

@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn an_emptied_table_is_only_told_by_its_number() {
-        let (known, unknown) = (identity(Some("a"), Some(1)), identity(Some("a"), None));
+        let known = identity(Some("a"), Some(1));
+        let unknown = identity(Some("a"), None);
         assert_eq!(known.compare(&known), SameTable::Certain);
         assert_eq!((known.compare(&unknown), unknown.compare(&known)), (SameTable::Likely, SameTable::Likely));
         assert_eq!(known.compare(&identity(Some("b"), Some(1))), SameTable::No);

@@ -78,7 +78,8 @@ impl Round<'_> {
     pub(super) async fn defer_indexes(&mut self, new: Vec<(TableName, Vec<TableName>)>) -> Result<(), EarlyEnd> {
         let n_writers = self.options.n_readers.min(new.len()).min(self.rows.len());
         let mut writers = (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
-        let (queue, indexes) = (Mutex::new(new), &self.copier.indexes);
+        let queue = Mutex::new(new);
+        let indexes = &self.copier.indexes;
         let next = || queue.lock().pop();
         let all = join_all(writers.iter_mut().map(|writer| async move {
             while let Some((table, shards)) = next() {
@@ -96,7 +97,8 @@ impl Round<'_> {
 
     /// Starts the builders, unless they are running or not needed.
     pub(super) async fn start_builders(&mut self) -> Result<(), EarlyEnd> {
-        let (copier, target) = (self.copier, &self.ownership.target);
+        let copier = self.copier;
+        let target = &self.ownership.target;
         if copier.indexes.tables().is_empty() || !copier.builders.lock().is_empty() {
             return Ok(());
         }
@@ -114,7 +116,8 @@ impl Round<'_> {
 
     /// Waits for the builds after the last row. Returns false after the length of a round, if replication can continue.
     pub(super) async fn wait_for_indexes(&self) -> Result<bool, EarlyEnd> {
-        let (indexes, since) = (&self.copier.indexes, Instant::now());
+        let indexes = &self.copier.indexes;
+        let since = Instant::now();
         indexes.build_all();
         while !indexes.are_built()? {
             let config = &self.ownership.config;

@@ -176,9 +176,12 @@ impl Copier {
     }
 
     fn begin_reports(&self) {
-        let (ledger, estimated, cell) = (Arc::clone(&self.ledger), Arc::clone(&self.estimated), self.cell.clone());
+        let ledger = Arc::clone(&self.ledger);
+        let estimated = Arc::clone(&self.estimated);
+        let cell = self.cell.clone();
         self.reporter.lock().spawn(async move {
-            let (begin, mut meter) = (Instant::now(), CopyMeter::default());
+            let begin = Instant::now();
+            let mut meter = CopyMeter::default();
             loop {
                 let now_ms = dm_subtask::log_field::millis(begin.elapsed());
                 let counts = ledger.lock().counts();
@@ -228,7 +231,8 @@ impl<'a> Round<'a> {
     /// Loads the chunks, the incidents, and the newest definition of each table that has any.
     async fn load_stored(&mut self, conn: &mut Conn) -> Result<(), Error> {
         let target = &self.ownership.target;
-        let (ledger, mut newest) = (Ledger::new(chunk::load(conn, target).await?), BTreeMap::new());
+        let ledger = Ledger::new(chunk::load(conn, target).await?);
+        let mut newest = BTreeMap::new();
         for row in table_def::load(conn, target).await? {
             self.prefilled.extend(row.copied.as_ref().filter(|it| !it.target_was_empty).map(|_| row.table.clone()));
             newest.insert(row.table.clone(), row);

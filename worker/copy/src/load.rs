@@ -38,7 +38,8 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let n_bytes: u64 = chunks.iter().map(|(_, segment)| segment.size_bytes).sum();
     let writers = Box::pin(writers::provide(run, chunks.len(), n_bytes)).await?;
     let (storage, _) = reader::open_storage(&run.ownership.config).map_err(Error::from)?;
-    let (queue, mut pairs) = (Arc::new(SegmentQueue::new(storage, chunks)), JoinSet::new());
+    let queue = Arc::new(SegmentQueue::new(storage, chunks));
+    let mut pairs = JoinSet::new();
     for (number, writer) in (0..).zip(writers) {
         pairs.spawn(Arc::clone(&queue).load(Arc::clone(&round), number, writer));
     }

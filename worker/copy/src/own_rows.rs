@@ -37,13 +37,15 @@ pub(crate) async fn conditions(
 ) -> Result<BTreeMap<TableName, String>, Error> {
     let Ownership { target, others, rules, config, .. } = ownership;
     // A table leaves `unseen` only when it is in `stored`.
-    let (unseen, stored) = (task_fact::unseen_tables(to, target).await?, table_def::tables_of_task(to, target).await?);
+    let unseen = task_fact::unseen_tables(to, target).await?;
+    let stored = table_def::tables_of_task(to, target).await?;
     let stored_of = |source: &str| {
         let all = stored.get(source).into_iter().flat_map(|it| &it.tables);
         Vec::from_iter(all.filter(|(_, it)| **it != Existence::Gone).map(|(table, _)| table.clone()))
     };
     let fold = |name: &TableName| name.to_string().to_lowercase();
-    let (mut elsewhere, mut not_started) = (BTreeSet::new(), Vec::new());
+    let mut elsewhere = BTreeSet::new();
+    let mut not_started = Vec::new();
     for SourceRules { source, router, allowed } in others.rules() {
         let source = source.as_str();
         if !unseen.contains_key(source) && stored.get(source).is_none_or(|it| !it.is_copied) {
@@ -56,7 +58,8 @@ pub(crate) async fn conditions(
     if shards == Shards::Any {
         tables.extend(stored_of(config.id.source.as_str()));
     }
-    let (mut marks, mut routes) = (ShardMarks::default(), BTreeMap::new());
+    let mut marks = ShardMarks::default();
+    let mut routes = BTreeMap::new();
     for table in tables {
         let Ok(route) = rules.router.route_table(&table, config.id.source.as_str()) else { continue };
         marks.add(&table, &route.table, &route.extracted);
@@ -83,7 +86,8 @@ pub(crate) async fn conditions(
 impl Round<'_> {
     /// Whether the table's copy can begin again without deleting a row that this task has not written for it.
     pub(super) async fn owns_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<bool, Error> {
-        let (known, n_written) = (self.known.get(name), self.ledger().n_written(name));
+        let known = self.known.get(name);
+        let n_written = self.ledger().n_written(name);
         let condition = routed.own_rows.as_deref().unwrap_or(ALL_ROWS);
         let is_marked = condition != ALL_ROWS;
         // A RENAME may have left rows with the mark of the old name, or brought the older rows of another target table.
@@ -111,7 +115,8 @@ impl Round<'_> {
     /// Stores which partially copied tables have received rows from outside the task. Once replication has begun, a
     /// count no longer shows that.
     pub(super) async fn note_other_writers(&mut self) -> Result<(), EarlyEnd> {
-        let (ownership, ledger) = (self.ownership, self.ledger().clone());
+        let ownership = self.ownership;
+        let ledger = self.ledger().clone();
         let mut to = self.target_conn().await?;
         let own = conditions(ownership, Vec::new(), Shards::Any, &mut to).await?;
         for mut row in table_def::load(&mut to, &ownership.target).await? {

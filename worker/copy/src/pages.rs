@@ -83,8 +83,10 @@ impl<'a> Pages<'a> {
         filter: Option<&'a Condition>,
         limiter: &'a Limiter,
     ) -> Self {
-        let (pacer, rest) = (limiter.pacer(), chunk.clone());
-        let (max_rows, max_page_rows) = (u64::MAX, u64::MAX);
+        let pacer = limiter.pacer();
+        let rest = chunk.clone();
+        let max_rows = u64::MAX;
+        let max_page_rows = u64::MAX;
         Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows, max_page_rows }
     }
 

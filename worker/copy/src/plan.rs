@@ -90,7 +90,8 @@ impl Round<'_> {
             let schemas = view.tables.values().map(|it| (it.entry.name.schema.clone(), it.target.table.schema.clone()));
             target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources).await?;
             target::ensure_sequences(from, to, self.ownership).await?;
-            let (old, all) = (Vec::from_iter(ledger.tables().cloned()), Vec::from_iter(view.tables.keys().cloned()));
+            let old = Vec::from_iter(ledger.tables().cloned());
+            let all = Vec::from_iter(view.tables.keys().cloned());
             self.plan_tables(view, &old, &all, to, writer).await?;
             self.limit_cascade_restarts();
             return Ok(all);
@@ -100,10 +101,12 @@ impl Round<'_> {
         view.tables.iter_mut().for_each(|(name, routed)| routed.own_rows = own.remove(name));
         let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
         let (listed, mut gone): (Vec<_>, Vec<_>) = unfinished.partition(|it| view.tables.contains_key(it));
-        let (mut ready, mut again) = (Vec::new(), Vec::new());
+        let mut ready = Vec::new();
+        let mut again = Vec::new();
         let found = target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect()).await?;
         for name in listed {
-            let (routed, Some(now)) = (&view.tables[&name], view.table_def(&name)) else { continue };
+            let routed = &view.tables[&name];
+            let Some(now) = view.table_def(&name) else { continue };
             if self.known.get(&name).is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now)) {
                 self.untracked.insert(name.clone());
             }
@@ -185,10 +188,12 @@ impl Round<'_> {
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
-        let (mut plans, mut old) = (Vec::new(), old.to_vec());
+        let mut plans = Vec::new();
+        let mut old = old.to_vec();
         let found = target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect()).await?;
         for name in tables {
-            let (routed, (create_sql, now)) = (&view.tables[name], &view.table_defs[name]);
+            let routed = &view.tables[name];
+            let (create_sql, now) = &view.table_defs[name];
             // The bounds of chunks are key values, and are stored in the target.
             self.ownership.rules.ignored_columns.check_new_table(name, now).map_err(Error::from)?;
             let is_empty = self.clear(name, routed, now, found.get(&routed.target.table), writer).await?;
@@ -416,8 +421,8 @@ impl Round<'_> {
     ) -> Result<bool, EarlyEnd> {
         // Without a condition, `owns_rows` has found the table empty, so its rows are another shard's.
         let Some(own) = &routed.own_rows else { return Ok(true) };
-        let (delete, since) =
-            ([SqlWrite::new(format!("DELETE FROM {from} WHERE {own} LIMIT {EMPTY_ROWS}"))], Instant::now());
+        let delete = [SqlWrite::new(format!("DELETE FROM {from} WHERE {own} LIMIT {EMPTY_ROWS}"))];
+        let since = Instant::now();
         while writer
             .write(&delete)
             .await

@@ -128,8 +128,10 @@ fn tables(
     let mut tables: Vec<&TableCounts> = counts.tables.iter().collect();
     tables.sort_by_key(|table| rank(table));
     let view = |table: &TableCounts| {
-        let (timer, total_rows) = (timers.get(&table.table).copied().unwrap_or_default(), total_rows(table, estimated));
-        let (n_copied, n_left) = (table.n_rows.saturating_sub(timer.n_rows_before), total_rows - table.n_rows);
+        let timer = timers.get(&table.table).copied().unwrap_or_default();
+        let total_rows = total_rows(table, estimated);
+        let n_copied = table.n_rows.saturating_sub(timer.n_rows_before);
+        let n_left = total_rows - table.n_rows;
         TableView {
             table: table.table.clone(),
             finished_rows: table.n_rows,

@@ -111,7 +111,8 @@ impl<'a> Round<'a> {
         Box::pin(self.record_unfiltered(&ready)).await?;
         let mut wanted = Vec::new();
         for table in &ready {
-            let (routed, (create_sql, now)) = (&view.tables[table], &view.table_defs[table]);
+            let routed = &view.tables[table];
+            let (create_sql, now) = &view.table_defs[table];
             let known = PlannedTable::updated(self.known.get(table), now, &routed.identity);
             self.known.insert(table.clone(), known);
             wanted.push(target::Wanted { table, create_sql: create_sql.clone(), target: &routed.target.table });
@@ -156,12 +157,14 @@ impl<'a> Round<'a> {
         wanted: &[target::Wanted<'_>],
         to: &mut Conn,
     ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), Error> {
-        let (mut copies, mut targets) = (BTreeMap::new(), Vec::new());
+        let mut copies = BTreeMap::new();
+        let mut targets = Vec::new();
         let mut found = target::ensure_tables(to, wanted, self.ownership).await?;
         if self.kind == RoundKind::First && self.has_shard_ddls() {
             let mut shards = Vec::new();
             for (wanted, target_def) in wanted.iter().zip(&found) {
-                let (routed, table_def) = (&tables[wanted.table], &self.known[wanted.table].table_def);
+                let routed = &tables[wanted.table];
+                let table_def = &self.known[wanted.table].table_def;
                 let extracted = routed.target.extracted.as_slice();
                 shards.extend((!routed.is_alone).then_some(target::merged::Shard {
                     wanted,
@@ -242,7 +245,8 @@ impl<'a> Round<'a> {
         let mut shards: BTreeMap<TableName, Vec<CopiedShard>> = BTreeMap::new();
         for (name, routed) in tables {
             let Some(known) = self.known.get(name) else { continue };
-            let (table_def, extracted) = (known.table_def.clone(), routed.target.extracted.clone());
+            let table_def = known.table_def.clone();
+            let extracted = routed.target.extracted.clone();
             let shard = CopiedShard { name: name.clone(), table_def, extracted };
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
@@ -294,14 +298,16 @@ impl<'a> Round<'a> {
         view: View,
         writers: Vec<Writer>,
     ) -> Result<RoundEnd, EarlyEnd> {
-        let (mut pairs, mut limit) = (JoinSet::new(), None);
+        let mut pairs = JoinSet::new();
+        let mut limit = None;
         let readers = Arc::new(Readers::new(view.readers, writers.len()));
         for (number, writer) in (0..).zip(writers) {
             pairs.spawn(pair(Arc::clone(round), number, Arc::clone(&readers), writer));
         }
         // The view is closed as soon as no pair needs it.
         drop(readers);
-        let (ownership, is_limited) = (self.ownership, self.follows_binlog);
+        let ownership = self.ownership;
+        let is_limited = self.follows_binlog;
         let filtered = Vec::from_iter(round.tables.keys().filter(|name| round.tables[*name].needs_first_view));
         let expiry = Box::pin(async {
             let reached = view_limit::reached(ownership, view.opened_at).await;

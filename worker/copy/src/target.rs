@@ -90,7 +90,8 @@ pub(super) async fn create_schemas(
     ownership: &Ownership,
     creates: Vec<(String, String, String)>,
 ) -> Result<(), Error> {
-    let (mut missing, mut statements) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut statements = Vec::new();
     for (sql, schema, target) in creates {
         let create = translated(ownership, &sql, &TableName::new(schema.as_str(), "*"))?;
         statements.push(create.rename_database(&|_| target.clone()));
@@ -199,7 +200,8 @@ async fn create_tables(to: &mut Conn, tables: &[&Wanted<'_>], ownership: &Owners
     let routed = |create: &Piece, it: &Wanted<'_>| {
         create.rename(&|name: &TableName| if name == it.table { it.target.clone() } else { target_of(ownership, name) })
     };
-    let (mut creates, mut statements) = (Vec::new(), Vec::new());
+    let mut creates = Vec::new();
+    let mut statements = Vec::new();
     for wanted in tables {
         let sql = ShardKeys::of_source(&ownership.rules.router, wanted.table).create_sql(&wanted.create_sql);
         let sql = sql.map_err(|error| Error::Translate { table: wanted.table.clone(), source: error.into() })?;

@@ -99,11 +99,12 @@ impl Round<'_> {
                 }
                 let has_binlog = self.follows_binlog || self.kind == RoundKind::Repair;
                 let ddl_watch = has_binlog.then(|| DdlWatch::start(source, &server, location.position.clone()));
-                let (opened_at, after, mut table_defs) = (Instant::now(), self.listing(tables).await?, BTreeMap::new());
+                let opened_at = Instant::now();
+                let after = self.listing(tables).await?;
+                let mut table_defs = BTreeMap::new();
                 for (name, sql) in after.statements {
-                    let (Some(earlier), table_def) = (before.statements.get(&name), source::parse(&name, &sql)?) else {
-                        continue;
-                    };
+                    let table_def = source::parse(&name, &sql)?;
+                    let Some(earlier) = before.statements.get(&name) else { continue; };
                     // The texts also differ by the AUTO_INCREMENT counter.
                     let is_same = *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
                     if is_same && before.tables[&name].identity == after.tables[&name].identity {

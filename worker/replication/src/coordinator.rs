@@ -182,7 +182,8 @@ impl Coordinator {
     }
 
     fn fk_groups(&self) -> FkGroups {
-        let (config, merged) = (&self.config, self.merged_targets());
+        let config = &self.config;
+        let merged = self.merged_targets();
         // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays their cascades. In a
         // merged table DM does so only if columns filled by the route (`extracted`) identify the shard's rows.
         let is_connected = |(table, _): &(&TableName, &Table)| {

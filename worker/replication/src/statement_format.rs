@@ -86,7 +86,8 @@ impl Tracer {
         if let Some(table) = replicated_table(&direct, config) {
             return Verdict::Stop(StatementFormatRefusal::Changes { table });
         }
-        let (mut pending, mut seen) = (Vec::from_iter(&direct), BTreeSet::new());
+        let mut pending = Vec::from_iter(&direct);
+        let mut seen = BTreeSet::new();
         while let Some(effect) = pending.pop() {
             // Servers allow no triggers in `mysql` (error 1465).
             if matches!(effect, Effect::Write(table, _) if table.schema == "mysql") || !seen.insert(effect) {

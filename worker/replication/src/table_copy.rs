@@ -126,7 +126,8 @@ pub struct CopyConditions<'a> {
 impl DueTable {
     /// `known`: the tables of this source. `others_have`: another source has a table with the target's name.
     pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
-        let (table, target) = (&self.row.table, &self.target.table);
+        let table = &self.row.table;
+        let target = &self.target.table;
         // Whether another source's rules lead to this target: never, by an unrouted table of that name, or by a route.
         let in_other_sources = match config.merges.others.way_to(target) {
             Reachability::None => false,
@@ -134,7 +135,8 @@ impl DueTable {
             Reachability::SameName => others_have || self.row.reason.rows == TargetRows::None,
             Reachability::Route => true,
         };
-        let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);
+        let mut marks = ShardMarks::default();
+        let mut in_this_source = self.is_merged;
         for shard in known.iter().chain([table]) {
             let routed = config.router.route_table(shard, config.source.as_str());
             let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
@@ -235,7 +237,8 @@ impl DueTable {
     }
 
     pub fn refusal(&self, why: impl Into<String>) -> Error {
-        let (table, why) = (self.row.table.clone(), why.into());
+        let table = self.row.table.clone();
+        let why = why.into();
         if self.row.is_to_repair() {
             Error::NoRepair { table, why }
         } else {

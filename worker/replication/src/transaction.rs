@@ -264,7 +264,8 @@ impl Intake {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        let (n_changes, n_postponed) = (self.changes.len(), self.postponed.len());
+        let n_changes = self.changes.len();
+        let n_postponed = self.postponed.len();
         Savepoint { slice: self.next, n_changes, n_postponed, n_bytes: self.n_bytes, n_kept_bytes: self.kept.len() }
     }
 

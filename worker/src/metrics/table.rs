@@ -284,7 +284,8 @@ pub(super) const READ: &[ReadSeries] = &[
         one(view.load().and_then(|load| load.eta_seconds).map_or(-1.0, |seconds| seconds as f64))
     }),
     view("loader_chunks", "chunks of the full copy", &["task", "source_id", "worker", "state"], |view, _| {
-        let (done, total) = (view.progress.chunks_done, view.progress.chunks_total);
+        let done = view.progress.chunks_done;
+        let total = view.progress.chunks_total;
         vec![(vec!["done".to_owned()], done as f64), (vec!["left".to_owned()], total.saturating_sub(done) as f64)]
     }),
     view("fence_epoch", "epoch (fencing token) under which the subtask runs", TSW, |view, _| one(view.epoch.0 as f64)),

@@ -68,7 +68,8 @@ fn parse(text: &str) -> Scrape {
 }
 
 fn process() -> (Metrics, Board) {
-    let (board, metrics) = (Board::new(), Metrics::new());
+    let board = Board::new();
+    let metrics = Metrics::new();
     let counted = Arc::new(ProcessMetrics::default());
     register(&metrics, &WorkerName::parse("w1").unwrap(), &board, &counted);
     (metrics, board)
@@ -100,7 +101,8 @@ fn the_first_scrape_has_every_series_of_the_spec() {
     let scrape = parse(&metrics.render());
     for line in SPEC.lines().filter(|line| !line.is_empty()) {
         let words: Vec<&str> = line.split(' ').collect();
-        let (name, kind) = (format!("dm_{}", words[0]), words[1]);
+        let name = format!("dm_{}", words[0]);
+        let kind = words[1];
         assert_eq!(scrape.types.get(&name).map(String::as_str), Some(kind), "{name}");
         let sample = if kind == "histogram" { format!("{name}_bucket") } else { name.clone() };
         let samples = scrape.samples.get(&sample).unwrap_or_else(|| panic!("no sample of {name}"));

@@ -71,7 +71,8 @@ mod tests {
     #[tokio::test]
     async fn units_that_are_killed_in_a_computation_are_abandoned_as_unsettled() {
         let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
-        let (cell, kill) = (Board::new().open(id, Epoch(1), 1), CancellationToken::new());
+        let cell = Board::new().open(id, Epoch(1), 1);
+        let kill = CancellationToken::new();
         let (_release, blocked) = std::sync::mpsc::channel::<()>();
         let operator = kill.clone();
         let units = async move {

@@ -47,7 +47,8 @@ impl Relays {
             board.relay(source).configure(None, Vec::new());
         }
         for (source, (settings, consumers)) in wanted {
-            let (relay, span) = (board.relay(&source), error_span!("relay", %source));
+            let relay = board.relay(&source);
+            let span = error_span!("relay", %source);
             relay.configure(Some(settings), consumers);
             self.services.entry(source).or_insert_with(|| {
                 let stop = CancellationToken::new();

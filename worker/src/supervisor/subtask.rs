@@ -118,7 +118,8 @@ impl SubtaskRunner {
     ) -> (Self, Mailbox) {
         let rules = backoff::BackoffRules::of(&assignment.source_yaml);
         let (tx, rx) = watch::channel(assignment);
-        let (end, kill) = (CancellationToken::new(), CancellationToken::new());
+        let end = CancellationToken::new();
+        let kill = CancellationToken::new();
         let mailbox = Mailbox { desired: tx, end: end.clone(), kill: kill.clone() };
         let is_moved = desired.former.contains_key(&id);
         let life = Self {

@@ -27,7 +27,8 @@ pub(crate) const MOVED: Code =
 
 /// Runs the units with a configuration that has single addresses.
 pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
-    let (config, mut pinned) = (&listed.config, listed.clone());
+    let config = &listed.config;
+    let mut pinned = listed.clone();
     let source = async { if config.mode.has_source() { locate(&config.from).await } else { Ok(config.from.clone()) } };
     let (source, target) = tokio::select! {
         biased;

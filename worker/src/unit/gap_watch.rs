@@ -73,8 +73,8 @@ pub(super) async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<O
 async fn find_gap(subtask: &ResolvedSubtask, max_age: Duration) -> dm_mysql::Result<Option<BinlogGap>> {
     // `all` only skips the precheck; accepting lost changes takes the item's own name.
     let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
-    let (source, checks_replica) =
-        (Connector::new(&subtask.config.from, Purpose::Check), checks("log_replica_updates"));
+    let source = Connector::new(&subtask.config.from, Purpose::Check);
+    let checks_replica = checks("log_replica_updates");
     let read = Box::pin(async {
         let mut conn = source.connect().await?;
         let facts = facts(&mut conn).await?;
@@ -84,7 +84,8 @@ async fn find_gap(subtask: &ResolvedSubtask, max_age: Duration) -> dm_mysql::Res
         Ok::<_, dm_mysql::Error>((settings, gap))
     });
     let answer = SETTINGS.get((subtask.config.from.clone(), checks_replica), max_age, read).await?;
-    let (settings, mut gap) = (&answer.0, answer.1.clone());
+    let settings = &answer.0;
+    let mut gap = answer.1.clone();
     if checks("binlog_db") && settings.database_filter().is_some() {
         let mut conn = source.connect().await?;
         let allowed = &subtask.rules.block_allow;

@@ -50,7 +50,8 @@ fn show(cell: &StatusCell, end: Location) {
     cell.update(|view| {
         if let Some(sync) = view.replication_mut() {
             if sync.source.position != end.position {
-                let (from, to) = (&sync.synced.position, &end.position);
+                let from = &sync.synced.position;
+                let to = &end.position;
                 sync.remaining_bytes = (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));
                 sync.remaining_seconds = None;
             }

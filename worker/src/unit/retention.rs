@@ -44,7 +44,8 @@ pub async fn follow(
 ) -> Infallible {
     loop {
         sleep(TICK).await;
-        let (assignment, key) = (desired.borrow().clone(), key.clone());
+        let assignment = desired.borrow().clone();
+        let key = key.clone();
         let source_yaml = assignment.source_yaml.clone();
         let resolved = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config)).await;
         let watched = async {
@@ -87,7 +88,8 @@ struct Listed {
 
 impl Watcher {
     async fn run(mut self, cell: &StatusCell) -> Infallible {
-        let (mut due, mut is_denied) = (Instant::now(), false);
+        let mut due = Instant::now();
+        let mut is_denied = false;
         loop {
             let view = cell.read();
             // Repeated logins with a wrong password may lock the account.
@@ -115,7 +117,8 @@ impl Watcher {
         let max_age = if self.known.is_some() { MAX_AGE } else { Duration::ZERO };
         let key = (self.config.from.clone(), by_gtid);
         let listed = LISTINGS.get(key, max_age, Box::pin(list(&source, by_gtid))).await?;
-        let (facts, listing) = (&listed.facts, listed.listing.clone());
+        let facts = &listed.facts;
+        let listing = listed.listing.clone();
         let n_files = u32::try_from(listing.files.len()).unwrap_or(u32::MAX);
         let period = (PERIOD_PER_FILE * n_files).clamp(MIN_PERIOD, MAX_PERIOD);
         let listed_at = (listed.answered_at, listing.at);
@@ -158,7 +161,8 @@ impl Watcher {
             return Activity::Paused;
         }
         let Some(load) = view.load().filter(|_| view.is_in_round()) else { return Activity::Replicating };
-        let (position, remaining) = (&load.location.position, load.eta_seconds.map(Duration::from_secs));
+        let position = &load.location.position;
+        let remaining = load.eta_seconds.map(Duration::from_secs);
         if self.config.mode.reads_dump() {
             return Activity::Copying { remaining };
         }

@@ -18,7 +18,8 @@ use tracing::warn;
 /// Validates beside replication until the handle is dropped. The validator restarts when the task's sources change.
 pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandle<()> {
     let mut subtask = subtask(ownership, Replication::Running);
-    let (mut desired, key) = (ownership.context.desired.clone(), ownership.context.secret_key.clone());
+    let mut desired = ownership.context.desired.clone();
+    let key = ownership.context.secret_key.clone();
     let validate = async move {
         loop {
             let assignment = desired.borrow_and_update().clone();

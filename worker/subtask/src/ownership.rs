@@ -72,7 +72,8 @@ impl Ownership {
         resolved: &ResolvedSubtask,
         validator: dm_validator::Handle,
     ) -> Result<Self, EarlyEnd> {
-        let (config, begun) = (&resolved.config, Instant::now());
+        let config = &resolved.config;
+        let begun = Instant::now();
         let source = Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
         let counts = Arc::clone(context.cell.metrics());

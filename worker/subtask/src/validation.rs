@@ -7,7 +7,8 @@ use crate::{assignment::PasswordKey, ownership::Ownership};
 
 /// The validator's input, with the current peers.
 pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
-    let (config, others) = (ownership.config.clone(), ownership.others.clone());
+    let config = ownership.config.clone();
+    let others = ownership.others.clone();
     let limiter = ownership.context.cell.throttle().validation.clone();
     let desired = ownership.context.desired.borrow();
     Subtask {

@@ -172,7 +172,9 @@ impl ApplierTask {
     /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
     /// unless it is killed.
     pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<ApplierJob>) {
-        let (shared, number, waiting) = (Arc::clone(&self.shared), self.applier.number(), self.applier.ddl_waiting());
+        let shared = Arc::clone(&self.shared);
+        let number = self.applier.number();
+        let waiting = self.applier.ddl_waiting();
         let mut work = Box::pin(async move {
             self.work(&mut jobs).await;
             if !self.applier.ddl_waiting().is_left() {
@@ -381,7 +383,8 @@ impl ApplierTask {
         let piece = piece(command, &self.shared.source_zone);
         let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
         let update = self.update(None, command.done.clone())?;
-        let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
+        let shared = Arc::clone(&self.shared);
+        let number = self.applier.number();
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
         shared.ddl_log.start(command.transaction, &command.origin_sql, Some(&command.start), targets);
@@ -480,7 +483,8 @@ impl ApplierTask {
         if skip.piece > 0 {
             shared.ddl_log.finish(skip.transaction);
         }
-        let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
+        let transaction = skip.transaction;
+        let outcome = DdlOutcome::Committed;
         Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
     }
 
@@ -529,7 +533,8 @@ impl NotCommitted {
             return self.into_end(Some(batch.id));
         };
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
-        let (mut report, table) = (report_of(outcome), change.source().clone());
+        let mut report = report_of(outcome);
+        let table = change.source().clone();
         if *number == DUPLICATE_KEY {
             report.workaround = duplicate_key::of_row(change.mapping(), &report.workaround, shared);
         } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {

@@ -61,7 +61,8 @@ impl DdlLog {
             return;
         };
         let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
-        let (table, duration_ms) = (log_field::list(targets.iter().map(name)), log_field::millis(since.elapsed()));
+        let table = log_field::list(targets.iter().map(name));
+        let duration_ms = log_field::millis(since.elapsed());
         info!(%table, position = position.map(tracing::field::display), duration_ms, "DDL replicated");
         self.finished.push(ReplicatedDdl::describe(&excerpt, &table, since.elapsed()));
         self.report(&warnings);

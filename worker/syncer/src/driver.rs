@@ -127,7 +127,8 @@ impl Driver {
         event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     ) -> Handle {
         let Setup { config, start, intents, source_zone, left_ddls, ddl_log } = setup;
-        let (tasks, stream) = (Tasks::new(), start.role.stream);
+        let tasks = Tasks::new();
+        let stream = start.role.stream;
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
         let source = ownership.source.for_stream(stream, &ownership.context.id);
         let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
@@ -150,7 +151,8 @@ impl Driver {
         let has_replay = config.replay.is_some();
         let engine = Engine::new(config, start);
         let (requests_tx, requests) = mpsc::unbounded_channel();
-        let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
+        let status = engine.status();
+        let last_read = Arc::new(AtomicU64::new(engine.last_read().0));
         let driver = Self {
             stream,
             engine,

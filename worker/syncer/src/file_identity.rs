@@ -119,7 +119,8 @@ impl ResetDetector {
         if let Body::Rotate(rotate) = event.body {
             self.file = String::from_utf8_lossy(rotate.file).into_owned();
         } else if !self.file.is_empty() && event.header.timestamp > 0 {
-            let (file, created) = (std::mem::take(&mut self.file), i64::from(event.header.timestamp));
+            let file = std::mem::take(&mut self.file);
+            let created = i64::from(event.header.timestamp);
             if let Some(last) = &self.last
                 && (&last.server, &last.file) == (&self.server, &file)
                 && last.created != created

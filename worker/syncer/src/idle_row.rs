@@ -60,7 +60,8 @@ pub(crate) async fn create_control_rows(
     ownership: &Ownership,
     row: &mut ProgressRow,
 ) -> Result<Vec<ProgressRow>, EarlyEnd> {
-    let (target, slicing) = (&ownership.target, row.slicing);
+    let target = &ownership.target;
+    let slicing = row.slicing;
     let statements = stream::reset(target, StreamId::CONTROL, N_CONTROL_ROWS, slicing, &ReadPoint::default());
     write(ownership, row, &statements).await?;
     let new_row =

@@ -105,13 +105,15 @@ impl LogAhead {
 
     async fn read_former(&self, from: &Location, asked: &str, current: &str) -> Result<Option<FormerRange>, Report> {
         let mut ahead = LookAhead::new(Arc::clone(&self.config), from.position.clone(), BinlogPosition::default());
-        let (mut rest, mut n_own) = (from.clone(), None);
+        let mut rest = from.clone();
+        let mut n_own = None;
         while let Some((server, next)) = self.scan_former(&rest, current, &mut ahead).await? {
             n_own.get_or_insert(if server == asked { ahead.n_found() } else { 0 });
             ahead.change_server();
             rest = next;
         }
-        let (server_uuid, from) = (asked.to_owned(), from.position.clone());
+        let server_uuid = asked.to_owned();
+        let from = from.position.clone();
         Ok(n_own.map(|n_own| FormerRange { server_uuid, from, statements: ahead.into_found(), n_own, rest }))
     }
 
@@ -164,8 +166,8 @@ impl LogAhead {
             return Err(other_server(Retry::Backoff));
         }
         let position = first_position(from, counted_in, &server, &end).ok_or_else(|| other_server(Retry::Never))?;
-        let (mut ahead, mut from) =
-            (LookAhead::for_first_events(Arc::clone(&self.config), position, end), from.clone());
+        let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
+        let mut from = from.clone();
         while let Some((_, rest)) = self.scan_former(&from, &server, &mut ahead).await? {
             ahead.change_server();
             from = rest;

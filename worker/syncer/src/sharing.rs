@@ -59,7 +59,8 @@ pub(super) async fn read(
     others: &OtherSources,
     objects: &[TargetObject],
 ) -> Result<Vec<bool>, Report> {
-    let (mut tries, mut pauses) = (0, PAUSES);
+    let mut tries = 0;
+    let mut pauses = PAUSES;
     loop {
         tries += 1;
         // The outer error is a failed query. The inner one names a source that must start before the answer is known.

@@ -115,7 +115,9 @@ pub(super) fn show(
     metrics: &SubtaskMetrics,
 ) {
     let counters = status.counters;
-    let (last, n_rows_before, n_bytes_before) = (totals.last, cell.counts.n_rows_synced, cell.counts.n_bytes_read);
+    let last = totals.last;
+    let n_rows_before = cell.counts.n_rows_synced;
+    let n_bytes_before = cell.counts.n_bytes_read;
     cell.counts.n_rows_synced += counters.n_rows_committed.saturating_sub(last.n_rows_committed);
     cell.counts.n_bytes_read += counters.n_bytes.saturating_sub(last.n_bytes);
     metrics.add("syncer_read_bytes_total", &[], cell.counts.n_bytes_read - n_bytes_before);

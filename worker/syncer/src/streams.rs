@@ -337,7 +337,8 @@ impl Streams {
             return Ok(());
         }
         self.end(StreamId::MAIN).await;
-        let (mut conn, ownership) = (self.control.connect_reader().await?, Arc::clone(&self.ownership));
+        let mut conn = self.control.connect_reader().await?;
+        let ownership = Arc::clone(&self.ownership);
         let mut rows = stream::rows(&mut conn, &ownership.target, StreamId::MAIN).await?;
         let _closed = conn.disconnect().await;
         let Some(row) = rows.first_mut() else { return Ok(()) };

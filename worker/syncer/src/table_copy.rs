@@ -96,7 +96,9 @@ impl CopyJob {
             return Ok(CopyEnd::Unnecessary);
         }
         let fk_group: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
-        let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut shards = Vec::new();
+        let mut begun = Vec::new();
         // Find what must happen first: parents that are missing from the group, and shards that have not joined.
         for plan in &mut plans {
             // Once `begun` is written, the table can no longer abandon the copy and resume from its old position.
@@ -105,7 +107,8 @@ impl CopyJob {
             }
             begun.push(self.put(&plan.due.row));
             missing.extend(plan.stale_children.iter().filter(|it| !fk_group.contains(it)).cloned());
-            let (table, Some(now)) = (&plan.due.row.table, plan.table_def()) else { continue };
+            let table = &plan.due.row.table;
+            let Some(now) = plan.table_def() else { continue };
             missing
                 .extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !fk_group.contains(it)));
             if self.config.merges.is_sharded && plan.kind != TargetKind::Own && plan.due.joined.as_ref() != Some(&now) {
@@ -149,7 +152,8 @@ impl CopyJob {
             Some(plan) => Box::pin(self.repair(plan, round, view)).await?,
             None => TableState::Ready,
         };
-        let (fence, mut statements) = (&self.ownership.target, Vec::new());
+        let fence = &self.ownership.target;
+        let mut statements = Vec::new();
         let ledger = Ledger::new(chunk::load_unfinished(&mut self.connect().await?, fence).await?);
         for plan in plans {
             let table = &plan.due.row.table;
@@ -177,7 +181,8 @@ impl CopyJob {
     /// Replaces the table's rows from this one view, and returns its next state. Rows that the source lacks stay, so an
     /// operator has to decide if the row counts differ.
     async fn repair(&self, plan: &TableCopyPlan, round: Round<'_>, view: View) -> Result<TableState, EarlyEnd> {
-        let (fence, table) = (&self.ownership.target, &plan.due.row.table);
+        let fence = &self.ownership.target;
+        let table = &plan.due.row.table;
         self.notify(format!("it replaces the rows of {table}"));
         let mut rows = stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
@@ -187,7 +192,8 @@ impl CopyJob {
             return Err(not_now(format!("the source has altered {table} or closed the connection")));
         }
         let (n_rows, _) = self.copier.rows_of(table);
-        let (mut conn, sql) = (self.connect().await?, format!("SELECT COUNT(*) FROM {}", plan.due.target.table));
+        let mut conn = self.connect().await?;
+        let sql = format!("SELECT COUNT(*) FROM {}", plan.due.target.table);
         let counted = conn.query_first::<u64, _>(&sql).await;
         let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
         let _closed = conn.disconnect().await;
@@ -209,7 +215,8 @@ impl CopyJob {
     }
 
     fn put_table_def(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
-        let (table, table_def) = (plan.due.row.table.clone(), plan.table_def().map(Arc::new));
+        let table = plan.due.row.table.clone();
+        let table_def = plan.table_def().map(Arc::new);
         let mut stored = StoredTableDef::new(table, point.number, table_def);
         // The source has dropped this shard, but its rows stay in the merged table.
         if plan.method == Method::Leave {

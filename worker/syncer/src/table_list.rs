@@ -40,13 +40,15 @@ pub(super) async fn complete(
 /// Stores the list, unless one exists for the task's current rules. Returns false if it could not be stored, for
 /// example because the binlog cannot be read. The next start then tries again.
 async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) -> Result<bool, EarlyEnd> {
-    let (target, rules) = (&ownership.target, CopyRules::of(&ownership.config));
+    let target = &ownership.target;
+    let rules = CopyRules::of(&ownership.config);
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     if task_fact::listed_rules(&mut conn, target).await?.as_ref() == Some(&rules) {
         let _closed = conn.disconnect().await;
         return Ok(true);
     }
-    let (spelling, low_watermark) = (Spelling::new(config), begin.resume.low_watermark);
+    let spelling = Spelling::new(config);
+    let low_watermark = begin.resume.low_watermark;
     let stored = table_list::Stored { table_defs: &begin.table_defs, detached: &begin.detached, low_watermark };
     let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
     let is_copied = stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);

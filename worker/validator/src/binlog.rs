@@ -124,7 +124,8 @@ impl Binlog {
         let Body::Rows(rows) = self.decode(&event.raw, event.payload).ok()?.body else { return None };
         let is_spare = |at: usize| table.columns.get(at).is_none_or(|column| column.generated.is_some());
         let mut reader = rows.reader_without(&event.map.plan, is_spare).ok()?;
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
         while reader.next(&mut before, &mut after).ok()? {
             take([
                 (rows.kind != RowsKind::Insert).then_some(&before[..]),
@@ -166,7 +167,8 @@ impl Binlog {
                 let _unreadable = self.tables.learn(map);
             }
             Body::Rows(rows) => {
-                let (kind, map) = (rows.kind, self.tables.get(rows.table_id).ok().cloned());
+                let kind = rows.kind;
+                let map = self.tables.get(rows.table_id).ok().cloned();
                 if rows.is_statement_end() {
                     self.tables.statement_end();
                 }

@@ -107,7 +107,8 @@ impl Catalog {
                 subtask.others.rules().iter().filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
             let has_unknown_shards =
                 absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
-            let (name, group) = (shard.name.clone(), Arc::clone(&groups[&target_of(&shard)]));
+            let name = shard.name.clone();
+            let group = Arc::clone(&groups[&target_of(&shard)]);
             catalog.folded.entry(fold(&name)).or_default().push(name.clone());
             catalog.tables.insert(name, Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }));
         }
@@ -189,9 +190,11 @@ impl Entry {
         for (Shard { name, extracted, projection, .. }, sql) in shards.iter().cloned().zip(creates) {
             sources.push(ComparisonSide { table_def: parse(&name, sql)?, name, extracted, projection, is_tidb: false });
         }
-        let (name, is_tidb) = (self.shard.target.clone(), target.is_tidb);
+        let name = self.shard.target.clone();
+        let is_tidb = target.is_tidb;
         let sql = of_target.ok_or_else(|| TableState::Different("the target has no such table".to_owned()))?;
-        let (table_def, (extracted, projection)) = (parse(&name, sql)?, Default::default());
+        let table_def = parse(&name, sql)?;
+        let (extracted, projection) = Default::default();
         let plan = TablePlan::new(scope, &sources, &ComparisonSide { name, table_def, extracted, projection, is_tidb });
         let mut plan = plan.ok_or_else(|| TableState::NotCompared("the tables have no column in common".to_owned()))?;
         plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();

@@ -50,10 +50,12 @@ pub(crate) async fn judge(
     comparison: &Comparison,
     keys: &[Key],
 ) -> Result<Vec<(Key, Outcome)>> {
-    let (found_at, plan) = (clock::wall(), &comparison.plan);
+    let found_at = clock::wall();
+    let plan = &comparison.plan;
     let n_detachments = count_detachments(checkout, comparison).await?;
     let (observations, unlogged) = Box::pin(observe(checkout, comparison, keys, &STEPS)).await?;
-    let (mut outcomes, mut differences) = (Vec::new(), Vec::new());
+    let mut outcomes = Vec::new();
+    let mut differences = Vec::new();
     for (key, seen) in observations {
         let outcome = seen.outcome(plan, unlogged);
         if outcome == Outcome::Different {
@@ -97,7 +99,8 @@ async fn observe(
 ) -> Result<(Observations, Unlogged)> {
     let plan = &comparison.plan;
     let mut all: Observations = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
-    let (mut window, mut unlogged) = (Window::default(), Unlogged::Nothing);
+    let mut window = Window::default();
+    let mut unlogged = Unlogged::Nothing;
     for step in steps {
         match step {
             Step::OpenWindow => window = Window::open(checkout, comparison).await?,
@@ -160,7 +163,8 @@ pub(crate) fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, se
 
 /// How often the subtask's own shards have left the main stream. Fails if any shard is detached now.
 pub(crate) async fn count_detachments(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<u64> {
-    let (context, mut count) = (checkout.context, 0);
+    let context = checkout.context;
+    let mut count = 0;
     for source_idx in comparison.source_idxs() {
         let mut detached = Vec::new();
         if source_idx != OWN {
@@ -200,7 +204,8 @@ pub(crate) async fn verify_premises(
     comparison: &Comparison,
     needs_all_shards: bool,
 ) -> Result<()> {
-    let (subtask, Comparison { entry, plan, .. }) = (&checkout.context.subtask, comparison);
+    let subtask = &checkout.context.subtask;
+    let Comparison { entry, plan, .. } = comparison;
     checkout.servers.sources = checkout.context.pool.new_sources();
     let mut is_current = entry
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)

@@ -87,7 +87,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     checkout.release();
     let (catalog, tables, skipped, processed) = Default::default();
     let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
-    let (mut thorough_at, mut unreached) = (Instant::now(), None);
+    let mut thorough_at = Instant::now();
+    let mut unreached = None;
     loop {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
         let mut checkout = context.check_out_for_changes().await?;
@@ -118,7 +119,9 @@ impl Follower {
         if !end.position.has_reached(&self.read.position) {
             return Err(Error::BinlogLost);
         }
-        let (mut catalog, mut began, mut n_bytes) = (self.adopt_catalog(), Instant::now(), 0);
+        let mut catalog = self.adopt_catalog();
+        let mut began = Instant::now();
+        let mut n_bytes = 0;
         let mut has_listed = false;
         let max_keys = checkout.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
         while n_bytes < ITERATION_BYTES && began.elapsed() < ITERATION_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
@@ -171,7 +174,8 @@ impl Follower {
 
     /// Adds the table to `tables` if its changes can be compared.
     async fn follow(&mut self, checkout: &mut Checkout<'_>, entry: &Arc<Entry>) -> Result<()> {
-        let (name, subtask) = (&entry.shard.name, &checkout.context.subtask);
+        let name = &entry.shard.name;
+        let subtask = &checkout.context.subtask;
         if self.tables.contains_key(name) || self.skipped.contains(name) || self.is_excluded(name) {
             return Ok(());
         }
@@ -195,7 +199,8 @@ impl Follower {
     fn add(&mut self, name: &TableName, event: &RowsEvent) -> Option<usize> {
         let Followed { comparison, pending } = self.tables.get_mut(name)?;
         let shard_idx = comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
-        let (reader, mut n_bytes) = (&comparison.plan.sources[shard_idx], 0);
+        let reader = &comparison.plan.sources[shard_idx];
+        let mut n_bytes = 0;
         self.binlog.changes(event, &reader.side.table_def, |images| {
             count(&mut self.processed, event.kind);
             for image in images.into_iter().flatten() {
@@ -250,14 +255,16 @@ impl Follower {
     async fn report(&mut self) {
         let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
         self.job.send(Event::Skipped(skipped)).await;
-        let (mut validated, mut pending) = (&self.read, ChangeCounts::default());
+        let mut validated = &self.read;
+        let mut pending = ChangeCounts::default();
         for change in self.tables.values().flat_map(|table| table.pending.values()) {
             count(&mut pending, change.kind);
             if change.since.position < validated.position {
                 validated = &change.since;
             }
         }
-        let (validated, processed) = (Location::clone(validated), std::mem::take(&mut self.processed));
+        let validated = Location::clone(validated);
+        let processed = std::mem::take(&mut self.processed);
         self.job.send(Event::Followed { validated, processed, pending }).await;
     }
 
@@ -276,9 +283,11 @@ impl Follower {
 
 impl Followed {
     async fn compare(&mut self, job: &Job, checkout: &mut Checkout<'_>, is_thorough: bool) -> Result<()> {
-        let (own, keys): (_, Vec<Key>) = (Arc::clone(&self.comparison), self.pending.keys().cloned().collect());
+        let own = Arc::clone(&self.comparison);
+        let keys: Vec<Key> = self.pending.keys().cloned().collect();
         for batch in keys.chunks(MAX_KEYS) {
-            let (mut suspects, mut foreign) = (Vec::new(), Vec::new());
+            let mut suspects = Vec::new();
+            let mut foreign = Vec::new();
             for (key, seen) in glance(checkout, &own, batch).await? {
                 // The row is gone from this shard, so the target's must belong to another.
                 let is_foreign = own.plan.scope == Scope::Shard && seen.source.is_absent() && !seen.target.is_absent();

@@ -9,7 +9,8 @@ struct Lift<'a>(&'a Pace);
 
 /// Runs until it is aborted.
 pub(crate) async fn run(job: Job) -> Result<()> {
-    let (subtask, lift) = (&job.context.subtask, Lift(&job.context.scan_pace));
+    let subtask = &job.context.subtask;
+    let lift = Lift(&job.context.scan_pace);
     let mut source_idxs = BTreeSet::from([OWN]);
     for entry in job.context.catalog().tables.values().filter(|entry| entry.leads_group()) {
         source_idxs.extend(entry.group.iter().map(|shard| shard.source_idx));

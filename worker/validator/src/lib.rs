@@ -120,7 +120,8 @@ const MAX_ATTEMPTS: u32 = 5;
 
 /// Validates beside replication until the future is dropped. Every failure is shown in the status and retried.
 pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
-    let (subtask, mut pauses) = (Arc::new(subtask), PAUSES);
+    let subtask = Arc::new(subtask);
+    let mut pauses = PAUSES;
     loop {
         let began = Instant::now();
         if let Ok(settings) = attempt(&subtask, inbox).await {
@@ -140,7 +141,9 @@ pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
 /// # Errors
 /// A server has failed repeatedly.
 pub async fn finish_pass(subtask: Subtask) -> Result<(), Report> {
-    let (subtask, (_handle, mut inbox), mut pauses) = (Arc::new(subtask), Handle::new(), PAUSES);
+    let subtask = Arc::new(subtask);
+    let (_handle, mut inbox) = Handle::new();
+    let mut pauses = PAUSES;
     for _ in 1..MAX_ATTEMPTS {
         if attempt(&subtask, &mut inbox).await.is_ok() {
             return Ok(());

@@ -75,7 +75,8 @@ impl Pace {
 
     /// Waits for the end of the previous turn and of its rest.
     async fn rest(&self) -> OwnedMutexGuard<(Instant, Duration)> {
-        let (last, mut allowance) = (Arc::clone(&self.last).lock_owned().await, self.allowance.subscribe());
+        let last = Arc::clone(&self.last).lock_owned().await;
+        let mut allowance = self.allowance.subscribe();
         loop {
             let rested_at = last.0 + allowance.borrow_and_update().budget.rest_after(last.1);
             if rested_at <= Instant::now() || timeout_at(rested_at, allowance.changed()).await.is_err() {

@@ -69,7 +69,8 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
     for stored in requested {
         by_table.entry(stored.difference.source).or_default().push(stored.id);
     }
-    let (catalog, mut repairer) = (job.context.catalog(), Repairer { job, target, store });
+    let catalog = job.context.catalog();
+    let mut repairer = Repairer { job, target, store };
     for (table, ids) in by_table {
         let Some(entry) = catalog.find(&table) else { continue };
         let Err(error) = Box::pin(repairer.repair_table(entry, ids.clone())).await else { continue };
@@ -116,7 +117,8 @@ impl Repairer {
         if self.store.settings().await?.is_cut_over {
             return Ok(ids.iter().map(|id| (*id, Outcome::Refused("the task was cut over".to_owned()))).collect());
         }
-        let (mut checkout, subtask) = (self.job.context.check_out_for_scan().await?, &self.job.context.subtask);
+        let mut checkout = self.job.context.check_out_for_scan().await?;
+        let subtask = &self.job.context.subtask;
         let misfit = |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
         // All shards are read, because a key does not determine whose row it is.
         let comparison =
@@ -131,7 +133,8 @@ impl Repairer {
         // An operator may have withdrawn a request while replication was catching up.
         let mut current = self.store.differences(requested(ids), ids.len()).await?;
         current.sort_by_key(rank);
-        let (mut outcomes, mut tried) = (Vec::new(), Vec::new());
+        let mut outcomes = Vec::new();
+        let mut tried = Vec::new();
         for stored in &current {
             match key_of(stored) {
                 Some(key) if keys.contains(&key) => {
@@ -155,7 +158,8 @@ impl Repairer {
     }
 
     async fn finish(&mut self, entry: &Entry, ids: &[u64], outcome: Outcome) -> Result<()> {
-        let (table, n_rows) = (&entry.shard.name, ids.len());
+        let table = &entry.shard.name;
+        let n_rows = ids.len();
         let (state, note) = match outcome {
             Outcome::Repaired(note) => {
                 info!(%table, n_rows, "rows repaired");
@@ -175,7 +179,8 @@ impl Repairer {
 /// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is deleted only if the
 /// operator's request was for an `Extra` row, one that only the target has.
 async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDifference, key: &Key) -> Outcome {
-    let (subtask, note) = (&job.context.subtask, stored.note.trim_end_matches(WRITTEN).to_owned());
+    let subtask = &job.context.subtask;
+    let note = stored.note.trim_end_matches(WRITTEN).to_owned();
     match (batch.action(key), batch.statements(subtask, key)) {
         (Action::Retry, _) => Outcome::Again("the source keeps changing the row".to_owned()),
         (Action::Nothing, _) if stored.note.ends_with(WRITTEN) || note == UNBLOCKED => Outcome::Repaired(note),

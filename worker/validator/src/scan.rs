@@ -68,7 +68,8 @@ pub(crate) async fn run(
 
 /// Definitions that do not match may be due to a DDL that is not applied yet, so they are read a second time.
 async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
-    let (mut checkout, subtask) = (job.context.check_out_for_scan().await?, &job.context.subtask);
+    let mut checkout = job.context.check_out_for_scan().await?;
+    let subtask = &job.context.subtask;
     let planned = entry.plan(scope, subtask, &mut checkout.servers).await?;
     if !planned.as_ref().is_ok_and(|it| it.plan.unmatched_columns.is_empty()) {
         checkout.await_replication(OWN).await?;
@@ -127,7 +128,8 @@ async fn next_bound(job: &Job, comparison: &Comparison, traversal: &Traversal, l
     let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
-    let (mut checkout, reader) = (job.context.check_out_for_scan().await?, &comparison.plan.readers(traversal.driver)[0]);
+    let mut checkout = job.context.check_out_for_scan().await?;
+    let reader = &comparison.plan.readers(traversal.driver)[0];
     let server = match traversal.driver {
         Server::Source => checkout.servers.sources.scanned(OWN, job.began_at).await?,
         Server::Target => &mut checkout.servers.target,
@@ -150,7 +152,8 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
         notes.push("changes by foreign-key cascades after the last scan are not compared".to_owned());
     }
     if entry.is_merged() && !plan.has_unique_key {
-        let (first, source) = (&entry.group[0].name, &subtask.source(entry.group[0].source_idx).id.source);
+        let first = &entry.group[0].name;
+        let source = &subtask.source(entry.group[0].source_idx).id.source;
         notes.push(format!(
             "the target has no unique key, so all shards are compared and counted under {first} of source {source}"
         ));

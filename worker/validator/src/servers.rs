@@ -190,7 +190,8 @@ impl Connection {
 
     /// `None` if the server writes no binlog, or leaves databases out of it.
     pub(crate) async fn unfiltered_binlog_position(&mut self) -> Result<Option<BinlogPosition>> {
-        let (facts, mut end) = (self.facts(), None);
+        let facts = self.facts();
+        let mut end = None;
         if facts.is_tidb || !facts.log_bin {
             return Ok(None);
         }
@@ -213,7 +214,8 @@ impl Connection {
 
     /// Passes the rows of one of `reader`'s queries to `take`.
     pub(crate) async fn read(&mut self, reader: &Reader, sql: &str, mut take: impl FnMut(&Row)) -> Result<()> {
-        let (mut row, limiter) = (Row::default(), self.limiter.clone());
+        let mut row = Row::default();
+        let limiter = self.limiter.clone();
         self.query(sql, |values| {
             charge(&limiter, values);
             reader.read(values, &mut row);
@@ -278,7 +280,8 @@ impl Connection {
         mut take: impl FnMut(&Row, &[Option<&[u8]>]),
     ) -> Result<()> {
         let Some(sql) = reader.lookup_query(keys) else { return Ok(()) };
-        let (sql, mut row) = (sql.replacen("SELECT ", &format!("SELECT {list}, "), 1), Row::default());
+        let sql = sql.replacen("SELECT ", &format!("SELECT {list}, "), 1);
+        let mut row = Row::default();
         let split = |values: &[Option<&[u8]>]| {
             let Some((selected, compared)) = values.split_at_checked(n_values) else { return };
             reader.read(compared, &mut row);
@@ -333,7 +336,8 @@ impl Connection {
         if queries.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut results, mut row) = (vec![T::default(); queries.len()], Row::default());
+        let mut results = vec![T::default(); queries.len()];
+        let mut row = Row::default();
         let take = |idx: usize, values: &[Option<&[u8]>]| {
             charge(&self.limiter, values);
             queries[idx].0.read(values, &mut row);

@@ -153,7 +153,8 @@ impl<'a> Session<'a> {
                 return Ok(settings);
             }
             // The result of the last scan is saved at once.
-            let (stepped_at, was_scanning) = (Instant::now(), self.jobs.n_scans() > 0);
+            let stepped_at = Instant::now();
+            let was_scanning = self.jobs.n_scans() > 0;
             let mut next_step = stepped_at + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
             while !was_scanning || self.jobs.n_scans() > 0 {
                 tokio::select! {
@@ -228,7 +229,9 @@ impl<'a> Session<'a> {
             self.status.min_pass = settings.min_pass;
             self.reset(|_| true);
         }
-        let (follows, runs_passes, watches) = (self.follows(), self.runs_passes(), self.watches());
+        let follows = self.follows();
+        let runs_passes = self.runs_passes();
+        let watches = self.watches();
         self.uses_headroom =
             given_budget.is_none() && !self.inbox.lacks_connections && runs_passes && self.status.is_first_pass();
         if self.uses_headroom && self.context.scan_pace.is_unlimited() {
@@ -301,7 +304,8 @@ impl<'a> Session<'a> {
     }
 
     async fn save(&mut self) -> Result<()> {
-        let (status, context) = (&mut self.status, &self.context);
+        let status = &mut self.status;
+        let context = &self.context;
         if self.is_listed || status.tables.is_some() {
             self.ledger.summarize(status);
         }

@@ -39,7 +39,8 @@ struct Attribution {
 
 /// Runs until it fails. `target` is connected to the server to which `from` belongs.
 pub(crate) async fn run(job: Job, mut target: Connection, from: TargetPosition) -> Result<()> {
-    let (context, TargetPosition { server_uuid, position: mut read }) = (Arc::clone(&job.context), from);
+    let context = Arc::clone(&job.context);
+    let TargetPosition { server_uuid, position: mut read } = from;
     let mut binlog = Binlog::of_target(&context.subtask, target.facts(), read.clone()).await?;
     let mut attribution = Attribution::default();
     loop {

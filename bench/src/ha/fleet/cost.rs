@@ -26,7 +26,8 @@ const CALM_TIME: Duration = Duration::from_secs(10);
 const IDLE_TIME: Duration = Duration::from_secs(20);
 
 pub(super) async fn check_task(fleet: &Fleet) -> Result<Vec<Duration>> {
-    let (dmctl, file) = (fleet.cluster.dmctl(), fleet.spares[0].file());
+    let dmctl = fleet.cluster.dmctl();
+    let file = fleet.spares[0].file();
     let mut times = Vec::new();
     for _ in 0..N_CHECKS {
         let begun = Instant::now();
@@ -38,7 +39,8 @@ pub(super) async fn check_task(fleet: &Fleet) -> Result<Vec<Duration>> {
 
 /// The time from `start-task` until `task` replicates. The task is stopped afterwards.
 pub(super) async fn copy(fleet: &Fleet, task: &Task) -> Result<Vec<Duration>> {
-    let (dmctl, begun) = (fleet.cluster.dmctl(), Instant::now());
+    let dmctl = fleet.cluster.dmctl();
+    let begun = Instant::now();
     dmctl.ok(&["start-task", &task.file()]).await?;
     let copied = wait::until_every(Duration::from_millis(100), "the end of the copy", RECOVERY_LIMIT, || async {
         let status = dmctl.status(&task.name).await?;
@@ -110,7 +112,8 @@ async fn download(addr: &str, path: &str) -> Result<Vec<u8>> {
 }
 
 pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<()> {
-    let (master_names, worker_names) = (fleet.cluster.master_names(), fleet.cluster.worker_names());
+    let master_names = fleet.cluster.master_names();
+    let worker_names = fleet.cluster.worker_names();
     let servers = fleet.sources.iter().chain([&fleet.target]);
     let server_pids: Vec<u32> = servers.filter_map(|server| u32::try_from(server.pid()?).ok()).collect();
     let groups = [pids(fleet, &master_names)?, pids(fleet, &worker_names)?, server_pids];
@@ -118,9 +121,11 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
     sleep(CALM_TIME).await;
 
     let n_statements = sum_of_status(fleet, "Questions").await?;
-    let (before, begun) = (cpu(), Instant::now());
+    let before = cpu();
+    let begun = Instant::now();
     sleep(IDLE_TIME).await;
-    let (after, seconds) = (cpu(), begun.elapsed().as_secs_f64());
+    let after = cpu();
+    let seconds = begun.elapsed().as_secs_f64();
     let n_statements = sum_of_status(fleet, "Questions").await? - n_statements;
     // The query itself has a connection to each server.
     let n_connections = sum_of_status(fleet, "Threads_connected").await? - (fleet.sources.len() + 1) as f64;

@@ -90,8 +90,10 @@ impl Fleet {
 
     /// Creates the databases of one server before any stream reads its binlog, and writes their tasks' files.
     async fn prepare(&self, server_idx: usize) -> Result<()> {
-        let (server, folder) = (&self.sources[server_idx], self.cluster.folder());
-        let (from, to) = (config_text::database(server.port()), config_text::database(self.target.port()));
+        let server = &self.sources[server_idx];
+        let folder = self.cluster.folder();
+        let from = config_text::database(server.port());
+        let to = config_text::database(self.target.port());
         let mut conn = server.root().await?;
         let all = self.tasks.iter().chain(&self.spares).chain(&self.copies);
         for task in all.filter(|task| task.server_idx == server_idx) {

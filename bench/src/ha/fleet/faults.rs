@@ -76,7 +76,8 @@ async fn write_gaps(fleet: &mut Fleet, fault: LeaderFault) -> Result<Vec<Duratio
 pub(super) async fn kill_worker(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<Duration> {
     let (worker, tasks) = fleet.placement().await?.pop_last().context("find a worker with tasks")?;
     // The canaries are written to as in the rolling restart, so that both stalls are measured under the same load.
-    let (canaries, mut probe) = (Canaries::start(fleet).await?, Probe::connect(fleet).await?);
+    let canaries = Canaries::start(fleet).await?;
+    let mut probe = Probe::connect(fleet).await?;
     let killed = Instant::now();
     fleet.cluster.process(&worker)?.kill()?;
     let written = probe.write(&tasks, killed).await;
@@ -155,7 +156,8 @@ fn terminate(fleet: &mut Fleet, name: &str, report: &mut Report<'_>) -> Result<(
 /// Runs commands until the sender of `is_running` is dropped. A command that was acknowledged but lost is noticed too,
 /// because a task cannot be paused unless it was started, and not be started again unless it was stopped.
 async fn operate(dmctl: Dmctl, spares: Vec<Task>, is_running: watch::Receiver<()>) -> Commands {
-    let (mut commands, mut repetition) = (Commands::default(), 0);
+    let mut commands = Commands::default();
+    let mut repetition = 0;
     while is_running.has_changed().is_ok() {
         let task = &spares[repetition % spares.len()];
         commands.run(&dmctl, &["start-task", &task.file()]).await;

@@ -141,7 +141,8 @@ impl Canaries {
 /// Writes a last row for all tasks at once. Then compares source and target of each task whose row has arrived.
 pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> {
     let n_expired = || fleet.cluster.log_lines_with("session expired, ending its subtasks").len();
-    let (n_expired_before, term_before) = (n_expired(), fleet.term().await?);
+    let n_expired_before = n_expired();
+    let term_before = fleet.term().await?;
     let mut probe = Probe::connect(fleet).await?;
     probe.write(&fleet.tasks, Instant::now()).await?;
     probe.wait(BURST_LIMIT).await?;
@@ -162,8 +163,8 @@ async fn different_tasks(fleet: &Fleet) -> Result<BTreeSet<String>> {
     for (server_idx, source) in fleet.sources.iter().enumerate() {
         let tasks = fleet.tasks.iter().filter(|task| task.server_idx == server_idx);
         let sql = union(tasks.map(|task| &task.name), "id");
-        let (written, arrived) =
-            (rows(source.root().await?, &sql).await?, rows(fleet.target.root().await?, &sql).await?);
+        let written = rows(source.root().await?, &sql).await?;
+        let arrived = rows(fleet.target.root().await?, &sql).await?;
         different.extend(written.symmetric_difference(&arrived).map(|(task, _)| task.clone()));
     }
     Ok(different)

@@ -23,7 +23,8 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
 
 /// Also creates the sources of the tasks that are not part of the fleet.
 pub(super) async fn first_task(fleet: &Fleet) -> Result<()> {
-    let (dmctl, first) = (fleet.cluster.dmctl(), &fleet.tasks[0]);
+    let dmctl = fleet.cluster.dmctl();
+    let first = &fleet.tasks[0];
     for task in fleet.spares.iter().chain(&fleet.copies).chain([first]) {
         dmctl.ok(&["operate-source", "create", &task.source_file()]).await?;
     }
@@ -32,8 +33,10 @@ pub(super) async fn first_task(fleet: &Fleet) -> Result<()> {
 }
 
 pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> {
-    let (dmctl, tasks) = (fleet.cluster.dmctl(), &fleet.tasks[1..]);
-    let (term, begun) = (fleet.term().await?, Instant::now());
+    let dmctl = fleet.cluster.dmctl();
+    let tasks = &fleet.tasks[1..];
+    let term = fleet.term().await?;
+    let begun = Instant::now();
     let mut commands = Commands::default();
     for batch in tasks.chunks(N_SOURCES_PER_COMMAND) {
         let files: Vec<String> = batch.iter().map(|task| task.source_file()).collect();

@@ -34,7 +34,8 @@ fn table_def(repetition: usize) -> Result<Table> {
 
 impl Shards {
     pub(super) fn new(client: LockClient, assigned: Assignment, n_tables: usize, n_targets: usize) -> Result<Self> {
-        let ((id, assigned), first) = (assignment::parse(assigned)?, table_def(0)?);
+        let (id, assigned) = assignment::parse(assigned)?;
+        let first = table_def(0)?;
         let member = |n: usize| Member {
             table: TableName::new("shop", format!("orders_{n:04}")),
             target: TableName::new("merged", format!("orders_{:04}", n % n_targets)),
@@ -47,7 +48,8 @@ impl Shards {
     }
 
     pub(super) fn rename(&mut self, repetition: usize, tables: Range<usize>) -> Result<()> {
-        let (report, after) = (Arc::make_mut(&mut self.report), table_def(repetition + 1)?);
+        let report = Arc::make_mut(&mut self.report);
+        let after = table_def(repetition + 1)?;
         for member in &mut report.members[tables] {
             member.state = MemberState::Waiting(Announcement {
                 number: repetition as u64 + 1,
@@ -73,7 +75,8 @@ impl Shards {
 
     /// Asks until the leader knows that no table waits. Returns how many DDLs this subtask had to execute.
     pub(super) async fn settle(&mut self) -> Result<usize> {
-        let (begun, mut n_executed) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut n_executed = 0;
         loop {
             let answer = self.ask().await?;
             if answer.executions.is_empty() && self.report.members.iter().all(|it| it.state == MemberState::Active) {
@@ -89,7 +92,8 @@ impl Shards {
     fn follow(&mut self, answer: LockAnswer) {
         let report = Arc::make_mut(&mut self.report);
         for execution in answer.executions {
-            let (target, record) = (execution.target, Some(execution.record));
+            let target = execution.target;
+            let record = Some(execution.record);
             report.merged_tables.retain(|it| it.target != target);
             report.merged_tables.push(MergedTable { target, record, executing: None, refusal: None });
         }

@@ -33,7 +33,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let n_rows: u64 = if options.quick { 100_000 } else { 1_000_000 };
     let version = if tidb::origin().is_some() { Version::TIDB } else { Version::MYSQL_8_4 };
     writeln!(out, "rollback by comparison: {n_rows} rows, from {version}")?;
-    let (servers, folder) = (Box::pin(start_servers(version, n_rows)).await?, tempfile::tempdir()?);
+    let servers = Box::pin(start_servers(version, n_rows)).await?;
+    let folder = tempfile::tempdir()?;
     let members = cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
     let cluster = Cluster::start(folder.path(), members).await?;
     migrate(&cluster, &servers).await?;

@@ -34,7 +34,8 @@ pub(super) fn store(title: &str, rates: impl Iterator<Item = (String, Series)>) 
 /// # Errors
 /// No benchmark has stored results.
 pub fn draw() -> Result<String> {
-    let (mut body, mut y) = (String::new(), 0);
+    let mut body = String::new();
+    let mut y = 0;
     for (title, bars) in load()? {
         y += LINE_HEIGHT + 12;
         writeln!(body, r#"<text x="16" y="{y}" font-weight="bold">{title}</text>"#)?;
@@ -42,7 +43,8 @@ pub fn draw() -> Result<String> {
         for (name, rates) in bars {
             y += LINE_HEIGHT;
             let [min, median, max] = rates.map(|rate| (rate * scale).round());
-            let (colour, label) = (if name == OURS { "#2563eb" } else { "#b6bec9" }, rates[1] / 1e3);
+            let colour = if name == OURS { "#2563eb" } else { "#b6bec9" };
+            let label = rates[1] / 1e3;
             writeln!(
                 body,
                 r##"<g transform="translate({LEFT} {y})"><text x="-10" text-anchor="end">{name}</text>

@@ -35,7 +35,8 @@ impl Stopwatch {
     pub(super) fn start(target: &Server) -> Result<Self> {
         data::flush_disk();
         let target_pid = target.pid().context("the target is not running")?.try_into()?;
-        let (target_cpu, children_cpu) = (process::cpu_seconds(target_pid), process::children_cpu_seconds()?);
+        let target_cpu = process::cpu_seconds(target_pid);
+        let children_cpu = process::children_cpu_seconds()?;
         Ok(Self { began: Instant::now(), target_pid, target_cpu, children_cpu })
     }
 

@@ -44,7 +44,8 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
 }
 
 async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
-    let (source, target) = (&servers.source, servers.empty_target().await?);
+    let source = &servers.source;
+    let target = servers.empty_target().await?;
     let (port, _proxy) = distance.link(&target).await?;
     let stopwatch = Stopwatch::start(&target)?;
     match contender {

@@ -27,7 +27,8 @@ const PACE: Duration = Duration::from_millis(20);
 const N_HEARTBEATS: usize = SECONDS * 50;
 
 pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
-    let (source, size) = (&contest.servers.source, contest.servers.size);
+    let source = &contest.servers.source;
+    let size = contest.servers.size;
     let target = contest.servers.target_before_backlog().await?;
     let stopwatch = Stopwatch::start(&target)?;
     let _subtask = start_worker(&env::current_exe()?, source, target.port())?;
@@ -57,8 +58,9 @@ pub(super) async fn measure<const N: usize>(
     rate: f64,
     repetition: usize,
 ) -> Result<(f64, [[Duration; 3]; N])> {
-    let (source, flags, first) =
-        (&servers.source, format!("--time={SECONDS} --rate={rate:.0}"), repetition * N_HEARTBEATS);
+    let source = &servers.source;
+    let flags = format!("--time={SECONDS} --rate={rate:.0}");
+    let first = repetition * N_HEARTBEATS;
     let watching = try_join_all(targets.map(|target| watch(target, first)));
     let (n_transactions, sent, seen) =
         tokio::try_join!(servers.size.write(source, &flags), send(source, first), watching)?;
@@ -72,7 +74,9 @@ pub(super) async fn measure<const N: usize>(
 
 /// When each heartbeat was committed. Their ids begin with `first`.
 async fn send(source: &Server, first: usize) -> Result<Vec<Instant>> {
-    let (mut session, mut pace, mut times) = (source.session().await?, interval(PACE), Vec::new());
+    let mut session = source.session().await?;
+    let mut pace = interval(PACE);
+    let mut times = Vec::new();
     for id in first..first + N_HEARTBEATS {
         pace.tick().await;
         session.query_drop(format!("INSERT INTO {SCHEMA}.heartbeat VALUES ({id})")).await?;
@@ -83,7 +87,9 @@ async fn send(source: &Server, first: usize) -> Result<Vec<Instant>> {
 
 /// When each heartbeat became visible, together with all before it.
 async fn watch(target: &Server, first: usize) -> Result<Vec<Instant>> {
-    let (mut session, began, mut times) = (target.session().await?, Instant::now(), Vec::new());
+    let mut session = target.session().await?;
+    let began = Instant::now();
+    let mut times = Vec::new();
     while times.len() < N_HEARTBEATS {
         ensure!(began.elapsed() < LIMIT, "heartbeats do not arrive");
         let next = first + times.len();

@@ -98,7 +98,8 @@ async fn measure(
 ) -> Result<()> {
     for distance in [Distance::Near, Distance::Far] {
         for (program, name) in programs()? {
-            let (title, mut ratios) = (format!("{}, {name}", distance.title(case)), Series::default());
+            let title = format!("{}, {name}", distance.title(case));
+            let mut ratios = Series::default();
             for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
                 let copy = Box::pin(copy_time(&program, source, &new_target().await?, distance)).await?;
                 let [pass, proof] = Box::pin(proof_times(&program, source, &new_target().await?, distance)).await?;
@@ -116,8 +117,8 @@ async fn measure(
 async fn copy_time(program: &Path, source: &Server, target: &Server, distance: Distance) -> Result<Duration> {
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
-    let (began, mut subtask) =
-        (Instant::now(), Subtask::start_program(program, (source.port(), port), "full", "", "")?);
+    let began = Instant::now();
+    let mut subtask = Subtask::start_program(program, (source.port(), port), "full", "", "")?;
     while subtask.ended()?.is_none() {
         ensure!(began.elapsed() < LIMIT, "the copy takes more than {LIMIT:?}");
         sleep(POLL).await;
@@ -129,7 +130,8 @@ async fn copy_time(program: &Path, source: &Server, target: &Server, distance: D
 async fn proof_times(program: &Path, source: &Server, target: &Server, distance: Distance) -> Result<[Duration; 2]> {
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
-    let (began, mut subtask) = (Instant::now(), start(program, source, port)?);
+    let began = Instant::now();
+    let mut subtask = start(program, source, port)?;
     until(&mut subtask, target, |it| it.pass > 0).await?;
     let pass = began.elapsed();
     let status = until(&mut subtask, target, |it| it.finished_pass > 0).await?;
@@ -146,7 +148,8 @@ fn start(program: &Path, source: &Server, target_port: u16) -> Result<Subtask> {
 }
 
 async fn until(subtask: &mut Subtask, target: &Server, is_so: impl Fn(&Status) -> bool) -> Result<Status> {
-    let (began, mut conn) = (Instant::now(), target.session().await?);
+    let began = Instant::now();
+    let mut conn = target.session().await?;
     loop {
         let text = conn.query_first::<String, _>("SELECT status FROM dm_meta.dm_validation WHERE status <> ''").await;
         let status = text.ok().flatten().map(|text| serde_json::from_str(&text)).transpose()?.unwrap_or_default();
@@ -162,10 +165,12 @@ async fn until(subtask: &mut Subtask, target: &Server, is_so: impl Fn(&Status) -
 async fn p99(servers: &Servers, n_clients: usize) -> Result<Duration> {
     let end = Instant::now() + WINDOW;
     let client = async |_| {
-        let (mut conn, mut times) = (servers.source.session().await?, Vec::new());
+        let mut conn = servers.source.session().await?;
+        let mut times = Vec::new();
         conn.query_drop(format!("USE {SCHEMA}")).await?;
         while Instant::now() < end {
-            let (began, id) = (Instant::now(), rand::random_range(1..servers.size.n_table_rows));
+            let began = Instant::now();
+            let id = rand::random_range(1..servers.size.n_table_rows);
             conn.query_drop(format!(
                 "SELECT SUM(CRC32(c)) FROM {SCHEMA}.sbtest1 WHERE id BETWEEN {id} AND {id} + 5000"
             ))

@@ -35,10 +35,12 @@ const START_UP: Duration = Duration::from_millis(300);
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let servers = Box::pin(Servers::start(options.quick, out)).await?;
     let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
-    let (mut ratios, mut pair) = (Series::default(), Vec::<Contender>::new());
+    let mut ratios = Series::default();
+    let mut pair = Vec::<Contender>::new();
     for repetition in 1..=n_repetitions {
         pair.clear();
-        let (mut cpu, mut start_up) = ([0.0_f64; 2], f64::MAX);
+        let mut cpu = [0.0_f64; 2];
+        let mut start_up = f64::MAX;
         for has_relay in [repetition % 2 == 0, repetition % 2 == 1] {
             let contender = Box::pin(Contender::start(&servers, has_relay)).await?;
             cpu[usize::from(has_relay)] = Box::pin(contender.apply_backlog(&servers)).await?;
@@ -106,7 +108,8 @@ struct Contender {
 
 impl Contender {
     async fn start(servers: &Servers, has_relay: bool) -> Result<Self> {
-        let (target, folder) = (servers.fast_target_before_backlog().await?, tempfile::tempdir()?);
+        let target = servers.fast_target_before_backlog().await?;
+        let folder = tempfile::tempdir()?;
         let source = config_text::source("one", &database(servers.source.port()), true);
         let source = format!("{source}enable-relay: {has_relay}\nrelay-binlog-name: mysql-bin.000001\n");
         fs::write(folder.path().join("source.yaml"), source)?;
@@ -124,7 +127,8 @@ impl Contender {
 
     /// Returns the worker's CPU seconds, including the task's start-up.
     async fn apply_backlog(&self, servers: &Servers) -> Result<f64> {
-        let (dmctl, stopwatch) = (self.cluster.dmctl(), Stopwatch::start(&self.target)?);
+        let dmctl = self.cluster.dmctl();
+        let stopwatch = Stopwatch::start(&self.target)?;
         let apply = Box::pin(async {
             dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
             dmctl.ok(&["start-task", "task.yaml"]).await?;

@@ -49,7 +49,8 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
     if distance == Distance::Near && !contest.options.ours_only {
         entries.push(Entry(Contender::Clients(net_changes(servers).await?), "the target's limit".into(), Goal::None));
     }
-    let (title, n_rows) = (distance.title("Replication"), servers.size.n_transactions * ROWS_PER_TRANSACTION);
+    let title = distance.title("Replication");
+    let n_rows = servers.size.n_transactions * ROWS_PER_TRANSACTION;
     contest.hold(&title, n_rows as f64, entries, async |it| catch_up(servers, it, distance).await).await
 }
 
@@ -86,7 +87,8 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
 }
 
 async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
-    let (source, target) = (&servers.source, servers.target_before_backlog().await?);
+    let source = &servers.source;
+    let target = servers.target_before_backlog().await?;
     // A replica runs in the target, so the distance lies between it and the source.
     let (port, _proxy) =
         distance.link(if matches!(contender, Contender::Replica(_)) { source } else { &target }).await?;
@@ -141,10 +143,12 @@ pub(super) async fn caught_up(
                            WHERE name IN ('dml_inserts', 'dml_updates', 'dml_deletes')";
     let has_last_row = format!("SELECT COUNT(*) FROM {SCHEMA}.heartbeat");
     let mut session = target.session().await?;
-    let (mut n_changes, mut last) = (0, stopwatch.read(pid)?);
+    let mut n_changes = 0;
+    let mut last = stopwatch.read(pid)?;
     loop {
         sleep(2 * POLL).await;
-        let (n_now, now): (u64, _) = (session.query_first(CHANGES).await?.unwrap_or(0), stopwatch.read(pid)?);
+        let n_now: u64 = session.query_first(CHANGES).await?.unwrap_or(0);
+        let now = stopwatch.read(pid)?;
         let quiet_seconds = now.seconds - last.seconds;
         if n_now >= n_changes + N_NOISE_ROWS {
             (n_changes, last) = (n_now, now);

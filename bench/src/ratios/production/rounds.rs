@@ -37,7 +37,9 @@ struct Outcome {
 }
 
 pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
-    let (servers, ours, n_runs) = (contest.servers, env::current_exe()?, contest.n_repetitions());
+    let servers = contest.servers;
+    let ours = env::current_exe()?;
+    let n_runs = contest.n_repetitions();
     let earlier = contest::baseline().unwrap_or_else(|| ours.clone());
     writeln!(contest.out, "Copy and catch-up under {RATE} transactions/s")?;
     let mut measure = async |name: &str, program: &Path, age: Option<f64>, sections: &str| {
@@ -76,10 +78,12 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
 }
 
 async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> Result<Outcome> {
-    let (source, target) = (&servers.source, servers.empty_target().await?);
+    let source = &servers.source;
+    let target = servers.empty_target().await?;
     wait::until("the purge", LIMIT, || async { Ok((source.number(HISTORY).await? < 500).then_some(())) }).await?;
     data::flush_disk();
-    let (began, flags) = (Instant::now(), format!("--time=0 --rate={RATE}"));
+    let began = Instant::now();
+    let flags = format!("--time=0 --rate={RATE}");
     let mut subtask = Subtask::start_program(program, (source.port(), target.port()), "all", keys, sections)?;
     let watch = async {
         let mut outcome = Outcome::default();

@@ -137,7 +137,8 @@ impl Size {
                  SELECT id, CRC32(id) % {n_rows}, LEFT(CONCAT(REVERSE(CRC32(-id)), SHA2(id, 512)), 119), \
                  LEFT(CONCAT(REVERSE(CRC32(id / 2)), SHA2(id, 256)), 59) FROM ids"
             );
-            let (create, analyze) = (format!("CREATE TABLE {table} {COLUMNS}"), format!("ANALYZE TABLE {table}"));
+            let create = format!("CREATE TABLE {table} {COLUMNS}");
+            let analyze = format!("ANALYZE TABLE {table}");
             server.execute(&[UNLOGGED, &create, &insert, &add_indexes(&table), &analyze]).await
         };
         try_join_all(tables().map(fill)).await?;

@@ -54,7 +54,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 
     let pid = deployment.proxy.process.pid();
     forget_peak(pid);
-    let (before_mb, mut sessions) = (peak_mb(pid), deployment.connect(N_IDLE).await?);
+    let before_mb = peak_mb(pid);
+    let mut sessions = deployment.connect(N_IDLE).await?;
     let idle = Box::pin(async {
         sleep(Duration::from_secs(2)).await;
         Ok(())
@@ -63,7 +64,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     for conn in &mut sessions {
         conn.query_drop("SELECT c FROM sbtest1 LIMIT 1000").await.context("use an idle connection")?;
     }
-    let (size_mb, percent) = (peak_mb(pid), cpu_seconds / 2.0 * 100.0);
+    let size_mb = peak_mb(pid);
+    let percent = cpu_seconds / 2.0 * 100.0;
     writeln!(out, "  {N_IDLE} idle connections: from {before_mb:.0} to {size_mb:.0} MB, {percent:.1} % of a core")?;
     verdicts.add(format!("dm-proxy: size with {N_IDLE} connections, MB"), Goal::None, "", Series::from_iter([size_mb]));
     Ok(())
@@ -71,9 +73,11 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 
 /// By how much the proxy's peak size grows while a client reads 1 GB: for five seconds at 1 MB/s, then at full speed.
 async fn slow_reader_mb(deployment: &Deployment) -> Result<f64> {
-    let (pid, mut conn) = (deployment.proxy.process.pid(), deployment.connect(1).await?.remove(0));
+    let pid = deployment.proxy.process.pid();
+    let mut conn = deployment.connect(1).await?.remove(0);
     forget_peak(pid);
-    let (before_mb, mut n_rows) = (peak_mb(pid), 0);
+    let before_mb = peak_mb(pid);
+    let mut n_rows = 0;
     let mut rows = conn.query_iter("SELECT SPACE(100000) FROM sbtest1").await?;
     while rows.next().await?.is_some() {
         n_rows += 1;
@@ -91,7 +95,9 @@ async fn throughput(
     out: &mut dyn Write,
     verdicts: &mut Verdicts,
 ) -> Result<()> {
-    let (folder, port, server_port) = (deployment.cluster.folder(), free_port()?, deployment.servers[0].port());
+    let folder = deployment.cluster.folder();
+    let port = free_port()?;
+    let server_port = deployment.servers[0].port();
     let config = format!(
         "global\n maxconn 100\nlisten mysql\n mode tcp\n timeout connect 10s\n timeout client 1h\n timeout server 1h\n \
          bind 127.0.0.1:{port}\n server source 127.0.0.1:{server_port}\n"
@@ -114,7 +120,8 @@ async fn throughput(
         for repetition in 0..options.n_repetitions() {
             let mut n_queries = vec![0.0_f64; contenders.len()];
             for idx in (0..contenders.len()).map(|turn| (turn + repetition) % contenders.len()) {
-                let ((_, process, port, _), [rates, cpu_us, _]) = (contenders[idx], &mut results[idx]);
+                let (_, process, port, _) = contenders[idx];
+                let [rates, cpu_us, _] = &mut results[idx];
                 let (report, [cpu]) = cpu_seconds_during([process.pid()], Box::pin(sysbench(port, &arguments))).await?;
                 n_queries[idx] = n_events(&report)?;
                 rates.push(n_queries[idx] / f64::from(seconds));

@@ -43,7 +43,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         };
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());
         writeln!(out, "{what}: {N_CLIENTS} connections, {rate} transactions/s")?;
-        let (application, sessions) = (Application::default(), deployment.connect(N_CLIENTS).await?);
+        let application = Application::default();
+        let sessions = deployment.connect(N_CLIENTS).await?;
         let began = Instant::now();
         let clients = try_join_all(sessions.into_iter().zip(0..).map(|(conn, id)| application.client(conn, id, rate)));
         let cutovers = Box::pin(move_repeatedly(&deployment, &application, n_cutovers, flags, out));
@@ -70,7 +71,8 @@ async fn move_repeatedly(
     flags: &[&str],
     out: &mut dyn Write,
 ) -> Result<Series> {
-    let (mut stalls, mut witness) = (Series::default(), deployment.connect(1).await?.remove(0));
+    let mut stalls = Series::default();
+    let mut witness = deployment.connect(1).await?.remove(0);
     sleep(STAY).await;
     writeln!(out, "  before the first cutover: longest stall {:.0?}", application.longest_stall.take())?;
     let [source, target] = &deployment.servers;
@@ -108,7 +110,8 @@ impl Application {
 
 /// Half of the clients use a prepared statement, and half of each kind use autocommit.
 async fn write(conn: &mut Conn, id: u32, n: u32) -> Result<()> {
-    let (is_prepared, is_explicit) = (id & 1 == 0, id & 2 == 0);
+    let is_prepared = id & 1 == 0;
+    let is_explicit = id & 2 == 0;
     if is_explicit {
         conn.query_drop("BEGIN").await?;
     }

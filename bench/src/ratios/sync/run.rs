@@ -106,7 +106,8 @@ struct Reading {
 /// It fails or does not end in time.
 pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome, Server)> {
     let target = env.target().await?;
-    let (target_pid, source_pid) = (pid(&target)?, pid(env.source)?);
+    let target_pid = pid(&target)?;
+    let source_pid = pid(env.source)?;
     let mut conn = target.root().await?;
     process::forget_peak(target_pid);
     let begun = Instant::now();

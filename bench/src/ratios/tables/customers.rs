@@ -92,7 +92,8 @@ impl Customers<'_> {
     async fn backlog(&mut self, stage: &'static str, change: fn(u32) -> String, condition: &str) -> Result<()> {
         self.task.dmctl("pause-task t").await?;
         self.for_each(change).await?;
-        let (pair, last) = (self.pair, self.n_tables);
+        let pair = self.pair;
+        let last = self.n_tables;
         self.time(stage, async |task| {
             task.dmctl("resume-task t").await?;
             arrival(pair, last, condition).await

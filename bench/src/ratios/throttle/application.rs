@@ -33,12 +33,14 @@ const CASES: [(u32, u32); 2] = [(80, 25), (12, 4)];
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let n_cores = std::thread::available_parallelism()?.get().min(8) as u64;
     let mut pair = filled_pair(ROWS_PER_CORE * n_cores).await?;
-    let (task, sections) = (Box::pin(ValidatedTask::prepare(&pair, 1)).await?, pair.sections.clone());
+    let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
+    let sections = pair.sections.clone();
     for (n_clients, threshold) in CASES {
         writeln!(out, "back-off: {n_clients} clients, max-threads-running {threshold}")?;
         pair.sections = format!("{sections}throttle: {{max-threads-running: {threshold}}}");
         std::fs::write(task.cluster().folder().join("task.yaml"), pair.task_yaml())?;
-        let (mut with, mut without) = (Series::default(), Series::default());
+        let mut with = Series::default();
+        let mut without = Series::default();
         for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
             let [alone, backing_off, unlimited] = Box::pin(repetition(&pair, &task, n_clients, out)).await?;
             writeln!(
@@ -55,7 +57,8 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 }
 
 async fn repetition(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut dyn Write) -> Result<[f64; 3]> {
-    let (n_done, mut clients) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let n_done = Arc::new(AtomicU64::new(0));
+    let mut clients = JoinSet::new();
     for _ in 0..n_clients {
         clients.spawn(client(pair.source.session().await?, Arc::clone(&n_done)));
     }
@@ -76,7 +79,8 @@ async fn repetition(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut
 }
 
 async fn throughput(n_done: &AtomicU64, window: Duration) -> f64 {
-    let (began, before) = (Instant::now(), n_done.load(Relaxed));
+    let began = Instant::now();
+    let before = n_done.load(Relaxed);
     sleep(window).await;
     (n_done.load(Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
 }

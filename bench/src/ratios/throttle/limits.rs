@@ -33,9 +33,11 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
         for (unit, limit) in LIMITS {
             task.dmctl(&set(LIMITS.map(|(other, _)| if other == unit { limit } else { 0 }))).await?;
             sleep(SETTLE).await;
-            let (began, before) = (Instant::now(), counter(&pair, work, unit).await?);
+            let began = Instant::now();
+            let before = counter(&pair, work, unit).await?;
             sleep(WINDOW).await;
-            let (elapsed, after) = (began.elapsed(), counter(&pair, work, unit).await?);
+            let elapsed = began.elapsed();
+            let after = counter(&pair, work, unit).await?;
             let rate = (after - before) as f64 / elapsed.as_secs_f64();
             writeln!(out, "  {work}: {rate:.0} {unit}/s with a limit of {limit}")?;
             let deviation = Series::from_iter([(rate / limit as f64 - 1.0).abs() * 100.0]);

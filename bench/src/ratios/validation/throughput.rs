@@ -32,7 +32,9 @@ pub(super) async fn run(
 ) -> Result<()> {
     let mut ratios = Series::default();
     for repetition in 1..=n_repetitions {
-        let (mut with, mut without, mut busy_ms) = (0.0, 0.0, 0);
+        let mut with = 0.0;
+        let mut without = 0.0;
+        let mut busy_ms = 0;
         for validates in [repetition.is_multiple_of(2), !repetition.is_multiple_of(2)] {
             if task.status().await?.is_stopped == validates {
                 let command = if validates { "validation start t --mode full --again" } else { "validation stop t" };
@@ -61,9 +63,11 @@ pub(super) async fn run(
 }
 
 async fn rows_per_second(pair: &Pair, n_rows: u64) -> Result<f64> {
-    let (mut source, mut target) = (pair.source.session().await?, pair.target.session().await?);
+    let mut source = pair.source.session().await?;
+    let mut target = pair.target.session().await?;
     let first = pair.source.number(COUNTER).await?;
-    let (began, mut counter) = (Instant::now(), first);
+    let began = Instant::now();
+    let mut counter = first;
     while began.elapsed() < DURATION {
         for _ in 0..TRANSACTIONS_PER_BATCH {
             let from = rand::random_range(2..=n_rows - ROWS_PER_TRANSACTION);

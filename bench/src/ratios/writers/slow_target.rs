@@ -45,7 +45,8 @@ async fn serve(mut client: TcpStream, server_port: u16, delay: Duration) -> io::
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((from_client, mut to_client), (mut from_server, to_server)) = (client.split(), server.split());
+    let (from_client, mut to_client) = client.split();
+    let (mut from_server, to_server) = server.split();
     tokio::select! {
         ended = forward_commands(from_client, to_server, delay) => ended,
         ended = tokio::io::copy(&mut from_server, &mut to_client) => ended.map(drop),
@@ -56,7 +57,8 @@ async fn forward_commands(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: 
     loop {
         let mut packet = vec![0_u8; HEADER_BYTES];
         from.read_exact(&mut packet).await?;
-        let (n_bytes, sequence_id) = (u32::from_le_bytes([packet[0], packet[1], packet[2], 0]), packet[3]);
+        let n_bytes = u32::from_le_bytes([packet[0], packet[1], packet[2], 0]);
+        let sequence_id = packet[3];
         packet.resize(HEADER_BYTES + n_bytes as usize, 0);
         from.read_exact(&mut packet[HEADER_BYTES..]).await?;
         if let (0, [COM_QUERY, sql @ ..]) = (sequence_id, &packet[HEADER_BYTES..]) {

@@ -70,7 +70,8 @@ impl Migration {
         let options = ServerOptions::default().with("--innodb-buffer-pool-size=512M");
         let source = Server::start(Version::MYSQL_8_0, options).await?;
         let target = Server::start(Version::TIDB, ServerOptions::default()).await?;
-        let (n_table_rows, n_table_transactions) = (size.copy_rows / N_TABLES, size.transactions / N_TABLES);
+        let n_table_rows = size.copy_rows / N_TABLES;
+        let n_table_transactions = size.transactions / N_TABLES;
         create(&source, N_TABLES, PRIMARY_KEY).await?;
         let inserts: Vec<Vec<String>> = (0..N_TABLES).map(|table| bulk(table, n_table_rows).collect()).collect();
         clients(&source, &inserts).await?;
@@ -80,7 +81,8 @@ impl Migration {
         fs::write(folder.path().join("source.yaml"), config_text::source("source", &from, true))?;
         fs::write(folder.path().join("task.yaml"), task_file(&target, tuning))?;
         let mut cluster = Cluster::start(folder.path(), Options::plain(programs)).await?;
-        let (dmctl, worker_pid) = (cluster.dmctl(), cluster.process(WORKER)?.pid());
+        let dmctl = cluster.dmctl();
+        let worker_pid = cluster.process(WORKER)?.pid();
         dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
         Ok(Self { cluster, dmctl, worker_pid, source, target, n_table_rows, n_table_transactions, _folder: folder })
     }
@@ -102,7 +104,8 @@ impl Migration {
         self.pause().await?;
         let backlog: Vec<_> = (0..N_TABLES).map(|table| self.backlog(table)).collect();
         clients(&self.source, &backlog).await?;
-        let (first, end) = (self.n_table_rows, self.n_table_rows + self.n_table_transactions);
+        let first = self.n_table_rows;
+        let end = self.n_table_rows + self.n_table_transactions;
         let watch = async {
             self.wait_rows(&format!("id >= {first}"), 1).await?;
             let begun = Instant::now();

@@ -18,7 +18,8 @@ impl ReadReplica {
     /// `None` for a section that sets nothing.
     pub(super) fn check(raw: raw::ReadReplica, from: &DbConfig) -> Result<Option<Self>, Error> {
         let invalid = |problem: &str| Err(Error::Database { key: "read-replica", problem: problem.to_owned() });
-        let (host, validate) = (raw.host.unwrap_or_default(), raw.validate.unwrap_or(false));
+        let host = raw.host.unwrap_or_default();
+        let validate = raw.validate.unwrap_or(false);
         if host.is_empty() {
             return if validate || raw.port.is_some() { invalid("`host` is required") } else { Ok(None) };
         }

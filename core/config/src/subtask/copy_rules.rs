@@ -64,7 +64,9 @@ impl CopyRules {
         if let Some(table) = tables.difference(&before).next() {
             return Ok(Some(CopyConflict::Added(table.clone())));
         }
-        let (old_router, new_router, source) = (old.rules()?.router, new.rules()?.router, new.id.source.as_str());
+        let old_router = old.rules()?.router;
+        let new_router = new.rules()?.router;
+        let source = new.id.source.as_str();
         let is_routed = |table: &TableName| {
             old_router.route_table(table, source).ok() != new_router.route_table(table, source).ok()
         };

@@ -32,8 +32,10 @@ impl ExpressionFilter {
         let required = |key, text| set(text).ok_or_else(|| Error::ExpressionEmpty { name: name.to_owned(), key });
         let schema = required("schema", raw.schema)?;
         let table = required("table", raw.table)?;
-        let (insert, delete) = (set(raw.insert_value_expr), set(raw.delete_value_expr));
-        let (old, new) = (set(raw.update_old_value_expr), set(raw.update_new_value_expr));
+        let insert = set(raw.insert_value_expr);
+        let delete = set(raw.delete_value_expr);
+        let old = set(raw.update_old_value_expr);
+        let new = set(raw.update_new_value_expr);
         let keys: Vec<&str> = [
             ("insert-value-expr", insert.is_some()),
             ("update-old-value-expr/update-new-value-expr", old.is_some() || new.is_some()),
@@ -71,7 +73,8 @@ impl ExpressionFilter {
                 reason: error.to_string(),
             })
         };
-        let (old, new) = (old.map(parse).transpose()?, new.map(parse).transpose()?);
+        let old = old.map(parse).transpose()?;
+        let new = new.map(parse).transpose()?;
         Ok(Filter { name: self.name.clone(), table: TableName::new(&self.schema, &self.table), change, old, new })
     }
 }

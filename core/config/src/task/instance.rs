@@ -102,7 +102,8 @@ impl NamedSections {
         let list = non_empty(raw.block_allow_list).or(non_empty(raw.black_white_list));
         let block_allow_list = self.block_allow.one(list, |name| Error::NoBlockAllow { index, name })?;
 
-        let (name, inline) = (non_empty(raw.mydumper_config_name), raw.mydumper);
+        let name = non_empty(raw.mydumper_config_name);
+        let inline = raw.mydumper;
         if name.is_some() && inline.is_some() {
             return Err(Error::DumpTwice { index });
         }
@@ -112,13 +113,15 @@ impl NamedSections {
             return Err(Error::DumpPath { index });
         }
 
-        let (name, inline) = (non_empty(raw.loader_config_name), raw.loader);
+        let name = non_empty(raw.loader_config_name);
+        let inline = raw.loader;
         if name.is_some() && inline.is_some() {
             return Err(Error::LoadTwice { index });
         }
         let load = self.loads.one(name, |name| Error::NoLoad { index, name })?.or(inline).unwrap_or_default();
 
-        let (name, inline) = (non_empty(raw.syncer_config_name), raw.syncer);
+        let name = non_empty(raw.syncer_config_name);
+        let inline = raw.syncer;
         if name.is_some() && inline.is_some() {
             return Err(Error::SyncTwice { index });
         }

@@ -152,7 +152,8 @@ impl Component {
 impl NextCommand {
     /// The command line, quoted for a shell.
     pub fn to_line(&self, id: &SubtaskId) -> String {
-        let (task, source) = (shell_word(id.task.as_str()), shell_word(id.source.as_str()));
+        let task = shell_word(id.task.as_str());
+        let source = shell_word(id.source.as_str());
         match self {
             Self::QueryStatus => format!("dmctl query-status {task} -s {source}"),
             Self::Resume => format!("dmctl resume-task {task} -s {source}"),

@@ -11,7 +11,8 @@ const fn secs(n: u64) -> Duration {
 
 /// Each phase repeats its probe for some seconds.
 fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) -> Profile {
-    let (mut profiler, mut now_ms) = (Profiler::default(), 0);
+    let mut profiler = Profiler::default();
+    let mut now_ms = 0;
     for (seconds, probe, binlog) in phases {
         for _ in 0..seconds * 4 {
             now_ms += 250;
@@ -44,7 +45,8 @@ fn reading(reader: ReaderState) -> Probe {
 }
 
 fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
-    let (statements, commits) = (Duration::from_millis(statements_ms), Duration::from_millis(commit_ms));
+    let statements = Duration::from_millis(statements_ms);
+    let commits = Duration::from_millis(commit_ms);
     let times = TargetTimes { statements, commits, n_commits: 1, n_rows: 100 };
     Probe {
         last_read: 900,
@@ -132,7 +134,8 @@ fn nobody_must_act_while_the_lag_shrinks() {
 
 #[test]
 fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
-    let (profile, table) = (profile(&[(12, backlog(5, 30), Binlog::HasMore)], |now| now), TableName::new("s", "t"));
+    let profile = profile(&[(12, backlog(5, 30), Binlog::HasMore)], |now| now);
+    let table = TableName::new("s", "t");
     let detached = vec![DetachedGroup { cause: Cause::ShardLock, oldest: &table, age: secs(720), n_others: 2 }];
     let behind = Replication { detached, ..lagging(&profile) };
     assert_eq!(behind.explain().cause, Cause::TargetCommit);

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn json_lines_are_redacted_and_foreign_lines_are_dropped() {
-        let (debug, original) = (HEAD.replace("WARN", "DEBUG"), HEAD.replace(".rs", ".go"));
+        let debug = HEAD.replace("WARN", "DEBUG");
+        let original = HEAD.replace(".rs", ".go");
         let json = r#"{"level":"INFO","sql":"a = 'ZZ'","epoch":10}"#;
         let redacted = log(&format!("ZZ\n{debug} [a=ZZ]\n{original} [a=ZZ]\n{json}"));
         assert_eq!(redacted, format!("{REDACTED}\n{}\n", json.replace("'ZZ'", REDACTED)));

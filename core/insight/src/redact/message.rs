@@ -42,9 +42,11 @@ const TOKENS: &str = r#"
 pub fn message(text: &str) -> String {
     static TOKEN: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("(?x)(?<last>{SERVER_ERROR}{TOKENS}")));
     static CAUSE: LazyLock<Regex> = LazyLock::new(|| pattern(SERVER_ERROR));
-    let (mut kept, mut at) = (String::new(), 0);
+    let mut kept = String::new();
+    let mut at = 0;
     for token in TOKEN.captures_iter(text) {
-        let (last, value) = (token.name("last").map(|it| it.end()), token.name("value").map(|it| it.start()));
+        let last = token.name("last").map(|it| it.end());
+        let value = token.name("value").map(|it| it.start());
         if let Some(end) = last.or(value) {
             let cause = CAUSE.find(text).filter(|it| it.start() >= end).map(|it| format!(" {}", it.as_str()));
             return format!("{kept}{}{REDACTED}{}", &text[at..end], cause.unwrap_or_default());

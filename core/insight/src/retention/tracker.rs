@@ -92,7 +92,8 @@ impl Tracker {
         if self.oldest_if_purged(needed).is_some() {
             return Some(Forecast::purged(&needed.file));
         }
-        let (files, settings) = (self.files_from(needed), &self.listing.settings);
+        let files = self.files_from(needed);
+        let settings = &self.listing.settings;
         let age = match files.get(1) {
             Some(next) => elapsed(*self.created_at.get(&next.file)?, now),
             // A source that does not answer may have rotated right after its last listing.
@@ -121,7 +122,8 @@ impl Tracker {
     }
 
     fn time_to_write(&self, n_bytes: u64) -> Option<Duration> {
-        let ((since, n_before), (until, n_after)) = (self.written.front()?, self.written.back()?);
+        let (since, n_before) = self.written.front()?;
+        let (until, n_after) = self.written.back()?;
         let seconds = n_bytes.saturating_mul(elapsed(*since, *until).as_secs()).checked_div(n_after - n_before)?;
         Some(Duration::from_secs(seconds))
     }

@@ -25,7 +25,8 @@ fn failed(is_retried: bool) -> Observation {
 
 /// Each step lasts some seconds. Between steps a new leader reads the timeline, and has no report for 5 s.
 fn play(steps: &[(u32, Observation)]) -> Timeline {
-    let (mut timeline, mut clock) = (Timeline::new(TaskName::parse("shop").unwrap(), UnixMillis(0)), 0..);
+    let mut timeline = Timeline::new(TaskName::parse("shop").unwrap(), UnixMillis(0));
+    let mut clock = 0..;
     for (seconds, seen) in steps {
         timeline = Timeline::decode(&timeline.encode()).unwrap();
         let mut debounce = Debounce::default();

@@ -88,7 +88,8 @@ impl CommittedAbove {
         if last < first {
             return;
         }
-        let (mut first, mut last) = (first.0, last.0);
+        let mut first = first.0;
+        let mut last = last.0;
         while let Some((&start, &end)) = self.runs.range(..=last.saturating_add(1)).next_back() {
             if end.saturating_add(1) < first {
                 break;

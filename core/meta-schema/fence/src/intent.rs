@@ -288,7 +288,8 @@ pub(crate) mod tests {
             (Skipped, "other", false, false),
         ] {
             let found = intent(1, 0, state, statement);
-            let (first, last) = (Continuation::of(Some(&found), "own", 1), Continuation::of(Some(&found), "own", 0));
+            let first = Continuation::of(Some(&found), "own", 1);
+            let last = Continuation::of(Some(&found), "own", 0);
             assert_eq!((first.intent.is_some(), first.was_skipped), (goes_on, was_skipped), "{state:?} {statement}");
             assert_eq!(first.gives_up_later_pieces, statement == "other");
             assert_eq!(last, Continuation { gives_up_later_pieces: true, ..first });

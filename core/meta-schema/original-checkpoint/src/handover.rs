@@ -48,7 +48,8 @@ mod tests {
     fn it_fits_only_while_dm_has_not_gone_on() {
         let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
         let found = GlobalPoint { location: at(100), exit: Some(at(200)), writer: LastWriter::Dm };
-        let (checkpoint, load) = (Handover::of(&found), Handover::Load { emptied: BTreeSet::new() });
+        let checkpoint = Handover::of(&found);
+        let load = Handover::Load { emptied: BTreeSet::new() };
         assert!(checkpoint.fits(Some(&found)) && !checkpoint.fits(None));
         assert!(load.fits(None) && !load.fits(Some(&found)));
         for now in [

@@ -339,7 +339,8 @@ fn check(
             }
             None => Some(has_reached(location, own, of_own)),
         };
-        let (dm, own) = (location.to_string(), own.to_string());
+        let dm = location.to_string();
+        let own = own.to_string();
         match is_reached {
             Some(true) => {}
             Some(false) => return Err(ImportRefusal::Behind { dm, own }),
@@ -363,7 +364,8 @@ fn later_points<'a>(
     binlog: Binlog,
     gtids: &GtidsBefore,
 ) -> (Option<&'a Location>, Vec<(TableName, Location)>) {
-    let (at, exit) = (&global.location, global.exit.as_ref());
+    let at = &global.location;
+    let exit = global.exit.as_ref();
     let is_later = |point: &Location| match binlog {
         Binlog::Same => gtids.is_later(point, at),
         // Such a replay is refused unless the user accepts it.
@@ -422,7 +424,8 @@ pub fn keys_separate(target: &Table, shards: &[&[(String, String)]]) -> bool {
 
 /// The target tables whose shards differ in the names or types of their columns. `shards`: each one's target table and `table_info`.
 pub fn unequal_shards(shards: &[(&TableName, &str)]) -> BTreeSet<TableName> {
-    let (mut first, mut unequal) = (BTreeMap::new(), BTreeSet::new());
+    let mut first = BTreeMap::new();
+    let mut unequal = BTreeSet::new();
     for &(target, info) in shards {
         let Some(table) = table_info::parse(info) else { continue };
         let columns: BTreeMap<_, _> =

@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn rows_are_left_out_then_repeated_then_new() {
         let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
-        let (ahead, other) = (TableName::new("s", "ahead"), TableName::new("s", "other"));
+        let ahead = TableName::new("s", "ahead");
+        let other = TableName::new("s", "other");
         let replay =
             Replay { server: "a".into(), until: at(300), ahead: vec![(ahead.clone(), at(200))], is_accepted: false };
         let of = |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));

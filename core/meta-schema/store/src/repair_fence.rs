@@ -50,7 +50,8 @@ pub struct Writer {
 /// # Errors
 /// The server refuses that, or does not answer.
 pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<()> {
-    let (schema, table) = (quote_identifier(&config.meta_schema), table(config));
+    let schema = quote_identifier(&config.meta_schema);
+    let table = table(config);
     let charset = "DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     session.execute(&format!("{MARK}CREATE DATABASE IF NOT EXISTS {schema} {charset}")).await?;
     let columns = "task VARCHAR(255) NOT NULL PRIMARY KEY, token BIGINT UNSIGNED NOT NULL, \
@@ -64,7 +65,8 @@ pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<(
 /// # Errors
 /// The server refuses that, or does not answer.
 pub async fn grant(session: &mut Inspector, config: &SubtaskConfig, token: u64) -> Result<()> {
-    let (table, task) = (table(config), literal(config.id.task.as_str()));
+    let table = table(config);
+    let task = literal(config.id.task.as_str());
     session.execute(&format!("{MARK}REPLACE INTO {table} VALUES ({task}, {token}, 0)")).await
 }
 
@@ -73,7 +75,8 @@ pub async fn grant(session: &mut Inspector, config: &SubtaskConfig, token: u64) 
 /// # Errors
 /// The server refuses that, or does not answer.
 pub async fn revoke(session: &mut Inspector, config: &SubtaskConfig) -> Result<()> {
-    let (table, task) = (table(config), literal(config.id.task.as_str()));
+    let table = table(config);
+    let task = literal(config.id.task.as_str());
     match session.execute(&format!("{MARK}DELETE FROM {table} WHERE task = {task}")).await {
         Err(error) if error.number().is_some_and(|number| ABSENT.contains(&number)) => Ok(()),
         outcome => outcome,
@@ -122,7 +125,9 @@ impl Writer {
     /// # Errors
     /// The server refuses a statement for another reason, or does not answer.
     pub async fn execute(&mut self, writes: &[Write]) -> Result<BTreeSet<usize>> {
-        let (mut duplicates, mut queue, mut n_bytes) = (BTreeSet::new(), Vec::new(), 0);
+        let mut duplicates = BTreeSet::new();
+        let mut queue = Vec::new();
+        let mut n_bytes = 0;
         for (idx, write) in writes.iter().enumerate() {
             let size = MARK.len() + write.sql.len() + 1;
             for _ in 0..write.n_times {
@@ -173,7 +178,8 @@ impl Writer {
     async fn send(&mut self, writes: &[Write], mut queue: &[usize], duplicates: &mut BTreeSet<usize>) -> Result<()> {
         let mut n_at_once = queue.len();
         while !queue.is_empty() {
-            let ((sent, unsent), mut bytes) = (queue.split_at(n_at_once.min(queue.len())), Vec::new());
+            let (sent, unsent) = queue.split_at(n_at_once.min(queue.len()));
+            let mut bytes = Vec::new();
             for idx in sent {
                 bytes.extend_from_slice(MARK.as_bytes());
                 bytes.extend_from_slice(&writes[*idx].sql);

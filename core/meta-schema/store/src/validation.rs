@@ -110,7 +110,8 @@ impl ValidationStore {
         if self.select::<u64>("epoch", VALIDATION, "").await?.is_empty() {
             ensure_meta_tables(&mut self.conn, &self.scope.meta_schema).await?;
         }
-        let (table, key) = (self.scope.table(VALIDATION), self.scope.key());
+        let table = self.scope.table(VALIDATION);
+        let key = self.scope.key();
         let sql = format!(
             "INSERT INTO {table} (task, source, {column}) VALUES ({key}, {value}) ON DUPLICATE KEY UPDATE {column} = {value}"
         );

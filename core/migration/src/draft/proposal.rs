@@ -48,7 +48,8 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
             let show = |(name, _): &Counted| {
                 format!("{}.{}", name.schema, if table == "*" { table } else { name.table.as_str() })
             };
-            let (first, last) = (show(tables[0]), show(tables[tables.len() - 1]));
+            let first = show(tables[0]);
+            let last = show(tables[tables.len() - 1]);
             proposals.push(Proposal {
                 pattern: format!("{}.{pattern}", databases.pattern),
                 target: format!("{target}.{table}"),

@@ -15,7 +15,8 @@ fn draft(tables: &str) -> Draft {
         let table = catalog.entry(database.into()).or_default().entry(name.into()).or_default();
         table.sources.push(table.sources.len());
     }
-    let (sources, target) = (vec![login("db1", "s3cret%41")], login("db2:4000", ""));
+    let sources = vec![login("db1", "s3cret%41")];
+    let target = login("db2:4000", "");
     let draft = Draft { sources, target, catalog: catalog.into(), ..Draft::default() };
     let picked = draft.tables().map(|(name, _)| name).collect();
     Draft { picked, ..draft }

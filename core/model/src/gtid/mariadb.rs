@@ -212,7 +212,8 @@ mod tests {
                 Gtid { domain: 0, server, sequence: next[server as usize] }
             };
             let log: Vec<Gtid> = (0..N).map(gtid_at).collect();
-            let (mut read, mut positions) = (Set::default(), Vec::new());
+            let mut read = Set::default();
+            let mut positions = Vec::new();
             for gtid in &log {
                 read.follow(gtid);
                 read = Set::parse(&read.to_stored()).unwrap();
@@ -232,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_position_says_nothing_of_other_server_ids() {
-        let (mut set, gtid) = (Set::parse("0-2-9").unwrap(), Gtid { domain: 0, server: 1, sequence: 8 });
+        let mut set = Set::parse("0-2-9").unwrap();
+        let gtid = Gtid { domain: 0, server: 1, sequence: 8 };
         assert_eq!(set.has(&gtid), None);
         set.add_later(&gtid);
         assert_eq!(Set::parse(&set.to_stored()).unwrap().has(&gtid), Some(false));

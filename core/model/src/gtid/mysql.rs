@@ -107,7 +107,8 @@ impl Set {
             *end = last;
             return;
         }
-        let (mut first, mut last) = (first, last);
+        let mut first = first;
+        let mut last = last;
         // merges everything that overlaps or touches
         while let Some((&start, &end)) = map.range(..=last.saturating_add(1)).next_back() {
             if end.saturating_add(1) < first {

@@ -168,7 +168,8 @@ impl Duty {
         let Platform { product, version, provider } = platform;
         let mysql = |since| product == Product::MySql && version >= since;
         let mariadb = |since| product == Product::MariaDb && version >= since;
-        let (is_mariadb, is_tidb) = (product == Product::MariaDb, product == Product::TiDb);
+        let is_mariadb = product == Product::MariaDb;
+        let is_tidb = product == Product::TiDb;
         let has_dynamic_privileges = mysql((8, 0, 0)) || is_tidb;
         let or_super: &[&str] = if mariadb((11, 0, 0)) { &[] } else { SUPER };
 

@@ -197,7 +197,8 @@ impl Grants {
     /// MariaDB since 10.4.6 prefers the one that matches most characters one by one, and then the one with fewer
     /// underscores among them (MDEV-14735).
     fn rank(&self, pattern: &str) -> (usize, usize) {
-        let (mut wildcards, mut n_literals) = (Vec::new(), 0_usize);
+        let mut wildcards = Vec::new();
+        let mut n_literals = 0_usize;
         let mut characters = pattern.char_indices();
         while let Some((offset, character)) = characters.next() {
             if matches!(character, '%' | '_') {

@@ -126,7 +126,8 @@ impl Token<'_> {
 }
 
 fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let (mut tokens, mut rest) = (Vec::new(), sql.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = sql.trim_start();
     while let Some(first) = rest.chars().next() {
         let (token, after) = if QUOTES.contains(&first) {
             quoted(&rest[1..], first)

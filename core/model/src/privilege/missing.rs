@@ -140,7 +140,8 @@ impl Grants {
         for name in &missing.bystanders {
             wanted.entry(Objects::Database(name.clone())).or_default();
         }
-        let (mut after, mut statements) = (self.clone(), Vec::new());
+        let mut after = self.clone();
+        let mut statements = Vec::new();
         for (objects, mut privileges) in wanted {
             privileges.retain(|privilege| !after.has(privilege, &objects));
             for grant in self.grants_on(&objects, &privileges, &after) {

@@ -99,7 +99,8 @@ fn the_statements_add_what_is_missing_and_take_nothing_away() {
                 format!("GRANT SELECT ON `{reading}`.* TO `dm`@`%`"),
                 format!("GRANT EXECUTE ON `{executing}`.* TO `dm`@`%`"),
             ];
-            let (before, databases) = (Grants::parse(platform, "dm@%", &lines), with_pattern(asked, &["my_app"]));
+            let before = Grants::parse(platform, "dm@%", &lines);
+            let databases = with_pattern(asked, &["my_app"]);
             let statements = before.statements_for(&[Duty::ReadTriggers], &databases);
             lines.extend(statements.iter().map(|sql| sql.trim_end_matches(';').to_owned()));
             let after = Grants::parse(platform, "dm@%", &lines);
@@ -114,7 +115,8 @@ fn the_statements_add_what_is_missing_and_take_nothing_away() {
 
 #[test]
 fn mariadb_is_asked_for_the_grant_option_and_never_for_execute() {
-    let (duties, databases) = ([Duty::CallFunctions, Duty::RevokeExecute], Databases::named(["app"]));
+    let duties = [Duty::CallFunctions, Duty::RevokeExecute];
+    let databases = Databases::named(["app"]);
     let lacking = |platform, line: &str| Grants::parse(platform, "dm@%", &[line]).missing(&duties, &databases).names();
     assert_eq!(lacking(MYSQL_8_4, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["EXECUTE"]);
     assert_eq!(lacking(MARIADB_11_8, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["GRANT OPTION"]);
@@ -125,7 +127,8 @@ fn mariadb_is_asked_for_the_grant_option_and_never_for_execute() {
 #[test]
 fn the_grants_of_a_mariadb_role_are_neither_hidden_nor_repeated() {
     let lines = ["GRANT `r` TO `dm`@`%`", "GRANT INSERT ON `app`.* TO `dm`@`%`", "GRANT SELECT ON `app%`.* TO `r`"];
-    let (grants, duties) = (Grants::parse(MARIADB_11_8, "dm@%", &lines), [Duty::ReadTables, Duty::ReadTriggers]);
+    let grants = Grants::parse(MARIADB_11_8, "dm@%", &lines);
+    let duties = [Duty::ReadTables, Duty::ReadTriggers];
     check(
         &grants,
         &duties,

@@ -115,7 +115,8 @@ impl Concurrency {
     }
 
     fn begin_trial(&mut self, window: &Window, rate: f64) {
-        let (n_min, n_max) = (*self.range.start(), *self.range.end());
+        let n_min = *self.range.start();
+        let n_max = *self.range.end();
         // A limit that is rarely reached is not the bottleneck.
         let may_rise = self.limit < n_max && window.n_at_limit * 2 >= window.n_batches;
         let (direction, limit, min_ratio) = if may_rise && (self.direction == Direction::Up || self.limit == n_min) {

@@ -75,7 +75,8 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
 /// before the file, and the first one in it. Empty if the server has no such position.
 pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosition) -> Result<GtidSet> {
     const DOING: &str = "read the GTIDs before a position";
-    let (file, offset) = (literal(&position.file), position.offset);
+    let file = literal(&position.file);
+    let offset = position.offset;
     let texts: Vec<String> = match flavor {
         _ if position.file.is_empty() => Vec::new(),
         Flavor::MariaDb => {
@@ -101,7 +102,9 @@ pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosi
 /// The last transaction of each server id in each domain of MariaDB, before a position. It reads the file up to there.
 pub async fn earlier_gtids(conn: &mut Conn, position: &BinlogPosition) -> Result<Vec<mariadb::Gtid>> {
     const PAGE: usize = 10_000;
-    let (file, mut from, mut set) = (literal(&position.file), BinlogPosition::FIRST_OFFSET, mariadb::Set::default());
+    let file = literal(&position.file);
+    let mut from = BinlogPosition::FIRST_OFFSET;
+    let mut set = mariadb::Set::default();
     loop {
         let sql = format!("SHOW BINLOG EVENTS IN {file} FROM {from} LIMIT {PAGE}");
         let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the GTIDs before a position"))?;

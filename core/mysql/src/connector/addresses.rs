@@ -34,7 +34,8 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     if let Some(server) = known {
         return Ok(server);
     }
-    let (mut poller, asked_at) = (RolePoller::new(db), Instant::now());
+    let mut poller = RolePoller::new(db);
+    let asked_at = Instant::now();
     poller.poll().await;
     if matches!(poller.choose(None), Err(AddressError::NoPrimary { .. })) {
         poller.wait_for_slow_servers().await;
@@ -97,7 +98,8 @@ fn choices() -> MutexGuard<'static, Choices> {
 }
 
 fn remember(db: &DbConfig, asked_at: Instant, address: Option<String>) {
-    let (list, mut choices) = (db.address(), choices());
+    let list = db.address();
+    let mut choices = choices();
     if choices.get(&list).is_none_or(|(latest, _)| *latest <= asked_at) {
         choices.insert(list, (asked_at, address));
     }

@@ -158,7 +158,8 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
     const ON_ROUTINES: &str = "SELECT user, host, db, routine_name, routine_type FROM mysql.procs_priv \
                                WHERE FIND_IN_SET('Alter Routine', proc_priv)";
     let name = |user: String, host: String| if host.is_empty() { user } else { format!("{user}@{host}") };
-    let (mut trusted, mut authors) = (BTreeSet::from([own_account.to_owned()]), Vec::new());
+    let mut trusted = BTreeSet::from([own_account.to_owned()]);
+    let mut authors = Vec::new();
     for (user, host, update, create_user, create, alter) in
         rows::<(String, String, String, String, String, String)>(conn, GLOBAL).await?
     {

@@ -40,7 +40,8 @@ pub(crate) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError
 
 /// Classifies the failure of a login, and remembers a denied password from a file.
 pub(crate) fn login_failed(login: &DbConfig, source: mysql_async::Error) -> Error {
-    let (host, port) = (login.host.clone(), login.port);
+    let host = login.host.clone();
+    let port = login.port;
     if matches!(source, mysql_async::Error::Driver(DriverError::CleartextPluginDisabled)) {
         return PasswordError::Cleartext { host, port }.into();
     }

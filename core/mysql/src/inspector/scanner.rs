@@ -61,7 +61,9 @@ impl Scanner {
             if let [END, low, high, _, _] = first[..] {
                 return Ok(u16::from_le_bytes([low, high]));
             }
-            let (mut values, mut n_packets, mut n_bytes) = (Vec::new(), 0, 0);
+            let mut values = Vec::new();
+            let mut n_packets = 0;
+            let mut n_bytes = 0;
             split_row(&first, n_columns, &mut values).ok_or_else(malformed)?;
             take(&values);
             for packet in self.packets.buffered() {

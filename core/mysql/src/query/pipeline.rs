@@ -37,7 +37,8 @@ impl From<StatementError> for Error {
 pub async fn run(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Reply>, Error> {
     let mut replies = Vec::with_capacity(requests.len());
     while replies.len() < requests.len() {
-        let (packet, mut statement_idx) = (next_packet(&requests[replies.len()..]), 0);
+        let packet = next_packet(&requests[replies.len()..]);
+        let mut statement_idx = 0;
         let sent = send(conn, packet, &mut replies, &mut statement_idx).await;
         match sent {
             Err(Error::Server(error)) if !error_number::ends_connection(error.code) => {

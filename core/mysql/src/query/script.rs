@@ -25,7 +25,8 @@ pub trait Script: Debug + Send + Sync {
 
 /// Runs a script to its end or to the first error. `silence` is how long the server may take for each statement.
 pub async fn run(conn: &mut Conn, script: &dyn Script, silence: Duration) -> mysql_async::Result<()> {
-    let (mut script, mut rows) = (script.copy(), Vec::new());
+    let mut script = script.copy();
+    let mut rows = Vec::new();
     while let Some(sql) = script.next_statement(rows) {
         rows = packet::answer(silence, conn.query_map(sql, literals)).await?;
     }

@@ -91,7 +91,8 @@ pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
 fn alter_database(sql: &str) -> Option<String> {
     let context = ParseContext::default();
     let statement = dm_ddl::parse(sql, &context).ok().filter(|it| it.kind == StatementKind::AlterDatabase)?;
-    let (name, sql) = (quote_identifier(statement.database()?), statement.text());
+    let name = quote_identifier(statement.database()?);
+    let sql = statement.text();
     let tokens = lex(sql, &context).ok()?.tokens;
     let options: Vec<&str> = tokens.iter().skip(3).filter_map(|it| sql.get(it.span.start..it.span.end)).collect();
     let options = options.join(" ");

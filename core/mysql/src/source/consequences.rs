@@ -66,7 +66,8 @@ async fn of_table(
     operation: Operation,
     context: ParseContext,
 ) -> Result<Option<BTreeSet<Effect>>> {
-    let (schema, name) = (literal(&table.schema), literal(&table.table));
+    let schema = literal(&table.schema);
+    let name = literal(&table.table);
     let event = match operation {
         Operation::Insert => "INSERT",
         Operation::Update => "UPDATE",

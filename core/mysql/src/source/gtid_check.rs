@@ -31,7 +31,8 @@ pub const MISSING: Code = Code::new(
 /// # Errors
 /// 60032. Another try may help when the server is only behind.
 pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> Result<(), Report> {
-    let (mut of_mysql, of_mariadb) = (mysql::Set::default(), wanted_of_mariadb(known));
+    let mut of_mysql = mysql::Set::default();
+    let of_mariadb = wanted_of_mariadb(known);
     for set in known {
         if let GtidSet::MySql(set) = set {
             of_mysql.union(set);
@@ -110,7 +111,8 @@ fn wanted_of_mariadb(known: &[GtidSet]) -> BTreeSet<mariadb::Gtid> {
 
 /// `has` holds the last transaction of each pair of domain and server.
 fn check_mariadb_gtids<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: &[mariadb::Gtid]) -> GtidComparison {
-    let (mut behind, mut other) = (Vec::new(), Vec::new());
+    let mut behind = Vec::new();
+    let mut other = Vec::new();
     for wanted in known {
         let in_domain = || has.iter().filter(|gtid| gtid.domain == wanted.domain);
         if in_domain().any(|gtid| gtid.server == wanted.server && gtid.sequence >= wanted.sequence) {

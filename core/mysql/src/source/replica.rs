@@ -48,7 +48,8 @@ impl Connector {
     /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the connect timeout.
     pub async fn replica(&self, silence: Duration) -> Result<Replica> {
         let located = self.located().await?;
-        let (host, port) = (located.config().host.clone(), located.config().port);
+        let host = located.config().host.clone();
+        let port = located.config().port;
         let limit = self.connect_timeout();
         let connected = tokio::time::timeout(limit, Replica::connect(&located, silence)).await;
         match connected {
@@ -156,7 +157,8 @@ impl Replica {
             DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
             DumpStart::Position { .. } | DumpStart::Annotated { .. } | DumpStart::Gtids(_) => None,
         };
-        let (request, mut command) = (BinlogRequest::new(server_id), Vec::new());
+        let request = BinlogRequest::new(server_id);
+        let mut command = Vec::new();
         match begin {
             DumpStart::Gtids(sids) => {
                 request.with_use_gtid(true).with_sids(sids.iter().cloned()).as_cmd().serialize(&mut command)

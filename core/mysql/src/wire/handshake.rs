@@ -154,7 +154,8 @@ async fn log_in(
     mut nonce: Vec<u8>,
     config: &DbConfig,
 ) -> mysql_async::Result<AuthPlugin<'static>> {
-    let (password, is_secure) = (config.password.0.as_str(), config.tls.is_some());
+    let password = config.password.0.as_str();
+    let is_secure = config.tls.is_some();
     let mut is_key_asked_for = false;
     for _ in 0..MAX_ROUNDS {
         let packet = packets.read().await?;

@@ -110,7 +110,8 @@ impl PacketStream {
 
     /// The next packets, as far as they have arrived completely. Errors of the server are not detected.
     pub(crate) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
-        let (mut bytes, mut sequence) = (self.stream.buffer(), self.sequence);
+        let mut bytes = self.stream.buffer();
+        let mut sequence = self.sequence;
         std::iter::from_fn(move || {
             let (&[low, middle, high, _], rest) =
                 bytes.split_first_chunk::<4>().filter(|(head, _)| head[3] == sequence)?;

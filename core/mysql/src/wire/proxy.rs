@@ -41,7 +41,8 @@ pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) 
         library.read().await?;
         library.write(&LOGIN_ACCEPTED).await?;
         // The library sees an error of this task as a closed connection.
-        let (mut library, mut server) = (library.into_stream(), server.into_stream());
+        let mut library = library.into_stream();
+        let mut server = server.into_stream();
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut library, &mut server).await });
         Ok(())
     };

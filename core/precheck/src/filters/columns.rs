@@ -14,7 +14,8 @@ use crate::{
 
 /// `None` for a subtask without such rules.
 pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, seen: &Both) -> Option<Check> {
-    let (rules, is_migrated) = (rules_of(subtask)?, subtask.table_filter().ok()?);
+    let rules = rules_of(subtask)?;
+    let is_migrated = subtask.table_filter().ok()?;
     let tables: Vec<&SourceTable> =
         seen.source.as_ref().ok()?.tables.iter().filter(|it| is_migrated(&it.name)).collect();
     let mut errors: Vec<Error> =
@@ -57,7 +58,8 @@ fn rules_of(subtask: &SubtaskConfig) -> Option<IgnoredColumns> {
 
 /// The shards of a merged table must ignore the same columns.
 fn uncovered_shards(rules: &IgnoredColumns, tables: &[&SourceTable]) -> Vec<Error> {
-    let (mut firsts, mut errors) = (BTreeMap::<&TableName, &SourceTable>::new(), Vec::new());
+    let mut firsts = BTreeMap::<&TableName, &SourceTable>::new();
+    let mut errors = Vec::new();
     for &table in tables {
         let Ok(target) = &table.target else { continue };
         let first = *firsts.entry(target).or_insert(table);

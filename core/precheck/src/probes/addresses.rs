@@ -14,7 +14,9 @@ pub(super) fn probe(db: &DbConfig) -> Option<super::Probe<'_>> {
 }
 
 async fn check(db: &DbConfig) -> Findings {
-    let (servers, mut findings, mut seen) = (db.servers(), Vec::new(), Vec::<(String, ServerFacts)>::new());
+    let servers = db.servers();
+    let mut findings = Vec::new();
+    let mut seen = Vec::<(String, ServerFacts)>::new();
     let answers = join_all(servers.iter().map(inspect)).await;
     for (address, answer) in servers.iter().map(DbConfig::address).zip(answers) {
         match answer {

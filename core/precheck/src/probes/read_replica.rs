@@ -35,8 +35,11 @@ pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Fi
 }
 
 async fn check(subtask: &SubtaskConfig, source: &GatheredSource, findings: &mut Vec<Finding>) -> dm_mysql::Result<()> {
-    let (from, config, facts) = (&subtask.from, subtask.copy_from(), &source.facts);
-    let (mut primary, mut replica) = (Inspector::connect(from).await?, Inspector::connect(config).await?);
+    let from = &subtask.from;
+    let config = subtask.copy_from();
+    let facts = &source.facts;
+    let mut primary = Inspector::connect(from).await?;
+    let mut replica = Inspector::connect(config).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
     let names = [format!("{}:{}", from.host, from.port), format!("{}:{}", facts.hostname, facts.port)];

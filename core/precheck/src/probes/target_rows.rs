@@ -20,7 +20,9 @@ pub(super) async fn find(
     checkpoints: Checkpoints,
 ) -> Result<Vec<Finding>> {
     let mut conn = Connector::new(target, Purpose::Check).connect().await?;
-    let (mut resumed, mut certain, mut possible) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut resumed = BTreeSet::new();
+    let mut certain = BTreeSet::new();
+    let mut possible = BTreeSet::new();
     let mut findings = Vec::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };

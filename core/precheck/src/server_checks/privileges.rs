@@ -15,7 +15,8 @@ const MAX_GRANTED_SCHEMAS: usize = 20;
 
 /// `schemas` are the source's databases in which the account sees a table of the task.
 pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
-    let (Platform { product, provider, .. }, databases) = (grants.platform(), databases(schemas));
+    let Platform { product, provider, .. } = grants.platform();
+    let databases = databases(schemas);
     let failure = failure(grants, &[Duty::ReadTables], &databases);
     let failure = failure.map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
     let warning = |duty, without: &str| {

@@ -39,7 +39,8 @@ fn tokens(pattern: &str) -> Option<Vec<Token>> {
     if pattern.starts_with('~') {
         return None;
     }
-    let (mut tokens, mut rest) = (Vec::new(), pattern.chars());
+    let mut tokens = Vec::new();
+    let mut rest = pattern.chars();
     while let Some(c) = rest.next() {
         tokens.push(match (c, rest.as_str().split_once(']')) {
             ('*', _) => Token::Rest,

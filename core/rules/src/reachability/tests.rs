@@ -11,7 +11,8 @@ fn router(rules: &[&str]) -> Router {
                 Some((schema, table)) => (schema.to_owned(), table.to_owned()),
                 None => (text.to_owned(), String::new()),
             };
-            let ((schema_pattern, table_pattern), (target_schema, target_table)) = (name(from), name(to));
+            let (schema_pattern, table_pattern) = name(from);
+            let (target_schema, target_table) = name(to);
             Rule { schema_pattern, table_pattern, target_schema, target_table, ..Rule::default() }
         })
         .collect();
@@ -121,7 +122,8 @@ fn target_databases_are_listed_unless_a_pattern_selects_the_source_databases() {
 
 #[test]
 fn a_foreign_key_parent_keeps_its_name_unless_a_route_involves_it() {
-    let (router, allowed) = (router(&["shop.old -> shop.new"]), allowed(&["shop"], &[]));
+    let router = router(&["shop.old -> shop.new"]);
+    let allowed = allowed(&["shop"], &[]);
     let keeps_name = |schema: &str, table: &str| router.parent_keeps_name(&TableName::new(schema, table), &allowed);
     assert!(keeps_name("shop", "users"), "replicated without a route");
     assert!(keeps_name("other", "users"), "not replicated");

@@ -115,7 +115,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_recent_answer_serves_only_its_own_key() {
-        let (answers, hour) = (Answers::new(), Duration::from_secs(3600));
+        let answers = Answers::new();
+        let hour = Duration::from_secs(3600);
         for (key, max_age, own, expected) in
             [("a", hour, 1, 1), ("a", hour, 2, 1), ("b", hour, 3, 3), ("a", Duration::ZERO, 4, 4)]
         {

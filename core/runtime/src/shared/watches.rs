@@ -64,7 +64,8 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
             running.joined.notify_one();
             return Subscription { values: running.values.clone(), _running: running };
         }
-        let ((sender, values), joined) = (watch::channel(V::default()), Arc::new(Notify::new()));
+        let (sender, values) = watch::channel(V::default());
+        let joined = Arc::new(Notify::new());
         let task = task(Publisher { values: sender, joined: Arc::clone(&joined) });
         // The span of the first subscriber would name a task that may be gone.
         let task = runtime().spawn(Box::pin(task).instrument(error_span!(parent: None, "task", component = self.name)));

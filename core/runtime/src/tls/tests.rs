@@ -93,7 +93,8 @@ async fn both_ends_know_each_other_by_their_authority() {
 
 #[tokio::test]
 async fn a_wildcard_stands_for_one_label_also_before_a_single_one() {
-    let ((_folder, _, tls), (_other, _, stranger)) = (identity("us"), identity("us"));
+    let (_folder, _, tls) = identity("us");
+    let (_other, _, stranger) = identity("us");
     let (addr, _shutdown) = server(tls.clone()).await;
     let accepts = async |tls: &Tls, host| tls.connect(host, TcpStream::connect(addr).await.unwrap()).await.is_ok();
     assert!(accepts(&tls, "pod-0.PEER").await);
@@ -174,7 +175,8 @@ async fn a_pinned_client_accepts_only_its_certificate() {
         path
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, tls) = (listener.local_addr().unwrap().to_string(), Tls::pinned_server(&own).unwrap());
+    let addr = listener.local_addr().unwrap().to_string();
+    let tls = Tls::pinned_server(&own).unwrap();
     tokio::spawn(serve::serve_with(listener, serve::status_routes(Metrics::new()), Some(tls), Shutdown::new()));
     for (path, is_accepted) in [(own, true), (other, false)] {
         let fingerprint = Fingerprint::of_file(&path).unwrap().to_string().parse().unwrap();

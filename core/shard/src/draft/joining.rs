@@ -23,7 +23,8 @@ impl<'a> Draft<'a> {
     /// The record that the lock assumes before its first execution: the target has the join of the shards' definitions,
     /// or the first shard's definition if they conflict.
     pub(crate) fn first_record(target: &'a TableName, shards: &Writers<'a>) -> Record {
-        let (mut tables, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut tables = Vec::new();
+        let mut positions = BTreeMap::new();
         for &(id, table) in shards.values() {
             positions.entry(id).or_insert_with(|| {
                 // The target may lack a `left_out` column, because its ADD COLUMN was skipped or replaced.
@@ -96,7 +97,8 @@ impl<'a> Draft<'a> {
         }
         for rollout in &mut next.record.history.rollouts {
             for waiter in cohort.waiters() {
-                let (shard, (_, table)) = (&waiter.ticket.shard, waiter.after);
+                let shard = &waiter.ticket.shard;
+                let (_, table) = waiter.after;
                 // A shard that is copied again may have left values in a column that it no longer has.
                 // `announce_actual` records that too.
                 if waiter.has_written {
@@ -123,7 +125,8 @@ impl<'a> Draft<'a> {
             }
         };
         let differences = ElementKey::all(table, merged).into_iter().filter_map(|element| {
-            let (own, current) = (element.of(table), element.of(merged));
+            let own = element.of(table);
+            let current = element.of(merged);
             (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table))).then_some((element, own))
         });
         differences.collect()
@@ -154,7 +157,8 @@ impl<'a> Draft<'a> {
             && let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none())
             && let Some(added) = added.next()
         {
-            let (added, lacked) = (ElementKey::column(&added.name), ElementKey::column(&lacked.name));
+            let added = ElementKey::column(&added.name);
+            let lacked = ElementKey::column(&lacked.name);
             return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
         }
         if lateness == Lateness::CannotRepeat && authority == DdlAuthority::Lock && !self.is_in_use(table) {
@@ -168,7 +172,8 @@ impl<'a> Draft<'a> {
 
     /// Whether the target or a shard has this definition now. A new shard that has it need not have missed anything.
     fn is_in_use(&self, table: &Table) -> bool {
-        let (own, distinct) = (Fingerprint::of_table(table), BTreeMap::from_iter(self.writers.values().copied()));
+        let own = Fingerprint::of_table(table);
+        let distinct = BTreeMap::from_iter(self.writers.values().copied());
         distinct.into_values().chain([&self.record.table_def]).any(|other| Fingerprint::of_table(other) == own)
     }
 

@@ -21,7 +21,9 @@ impl<'a> Draft<'a> {
 
     /// The shards that have yet to come to the cohort's switch.
     pub(super) fn awaited_at_switch(&self, cohort: &Cohort<'_>) -> Vec<Shard> {
-        let (log, ddl, arrived) = (&self.record.history.ddl_log, cohort.classes[0].logged_ddl(), cohort.shards());
+        let log = &self.record.history.ddl_log;
+        let ddl = cohort.classes[0].logged_ddl();
+        let arrived = cohort.shards();
         let has_skipped = |shard: &Shard| ddl.as_ref().is_some_and(|ddl| log.has_skipped(shard, ddl));
         let all = self.writers.keys().chain(&self.undefined).copied();
         all.filter(|shard| arrived.binary_search(shard).is_err() && !has_skipped(shard)).cloned().collect()
@@ -29,7 +31,8 @@ impl<'a> Draft<'a> {
 
     /// Records in the log that the cohort has passed its DDL.
     pub(super) fn log_ddl(&mut self, cohort: &Cohort<'_>) {
-        let (log, class) = (&mut self.record.history.ddl_log, &cohort.classes[0]);
+        let log = &mut self.record.history.ddl_log;
+        let class = &cohort.classes[0];
         if let Some(entry_idx) = class.repeats {
             cohort.waiters().for_each(|waiter| log.repeat(&waiter.ticket.shard, entry_idx));
         } else if let Some(ddl) = class.logged_ddl() {

@@ -18,7 +18,8 @@ impl<'a> Draft<'a> {
         if cohort.classes.iter().any(|class| class.ddl.repartitioning.as_ref() != Some(clauses)) {
             return None;
         }
-        let (change, mut next) = (Fingerprint::of_parts(clauses.iter().cloned()), self.clone());
+        let change = Fingerprint::of_parts(clauses.iter().cloned());
+        let mut next = self.clone();
         // A statement such as `COALESCE PARTITION 1` may come several times, so a shard passes only its oldest entry.
         let pending = &mut next.record.history.repartitionings;
         let (followers, leaders): (Vec<Shard>, Vec<Shard>) = cohort

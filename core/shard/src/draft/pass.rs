@@ -49,7 +49,8 @@ impl<'a> Draft<'a> {
         }
         // Keep an index that a foreign key needs: its replacement is only added with the last shard.
         for &(ElementChange { element, .. }, after) in &changed {
-            let (old, merged) = (element.of(&from), &mut next.record.table_def);
+            let old = element.of(&from);
+            let merged = &mut next.record.table_def;
             if element.of(merged).is_absent() && is_missed(&old, merged, &after.foreign_keys) {
                 element.set(merged, old, after);
             }
@@ -221,7 +222,8 @@ impl<'a> Draft<'a> {
         let differs = |it: &Definition| if has_join { !it.is_same(after) } else { element.join(after, it).is_none() };
         let others = shards_of(&parties, |it| differs(&it.actual));
         let other = others.first().and_then(|shard| self.writers.get(shard)).map_or(current, |it| element.of(it.1));
-        let (shard, them) = (&cohort.first().ticket.shard, some_of(&others));
+        let shard = &cohort.first().ticket.shard;
+        let them = some_of(&others);
         let why = if has_join { "the source may have cut values" } else { "no table takes the rows of both" };
         stop(
             authority,
@@ -247,13 +249,15 @@ impl<'a> Draft<'a> {
         let Some(added) = change.after.as_column().filter(|it| is_added && it.generated.is_none()) else {
             return Ok(());
         };
-        let (current, rollout) = (self.current(element), self.record.history.rollout(element));
+        let current = self.current(element);
+        let rollout = self.record.history.rollout(element);
         let is_new = current.is_absent();
         let is_filled = |shard: &Shard| is_new || rollout.is_some_and(|it| it.is_filled(shard));
         // After a shard's `DROP c` and `ADD c`, the target still has its old values if other shards kept `c`.
         let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
         let in_target = if is_new { next.current(element) } else { current };
-        let (own, filler) = (column::filler(added), in_target.as_column().and_then(column::filler));
+        let own = column::filler(added);
+        let filler = in_target.as_column().and_then(column::filler);
         let is_same = own == filler && (is_new || own.is_some());
         if stale.is_none() && (is_same || authority == DdlAuthority::OwnersDefault) {
             return Ok(());
@@ -279,7 +283,8 @@ impl<'a> Draft<'a> {
     /// The comment and the default charset do not restrict rows. The target takes them from every DDL that changes
     /// them.
     fn follow_options(&mut self, cohort: &Cohort<'_>) {
-        let (Some((_, before)), (_, after)) = (cohort.first().before, cohort.first().after) else { return };
+        let Some((_, before)) = cohort.first().before else { return };
+        let (_, after) = cohort.first().after;
         let merged: &mut Table = &mut self.record.table_def;
         if before.comment != after.comment {
             merged.comment.clone_from(&after.comment);

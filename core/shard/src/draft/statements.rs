@@ -26,7 +26,9 @@ impl<'a> Draft<'a> {
         changed: &BTreeSet<&ElementKey>,
         authority: DdlAuthority,
     ) -> Result<(), CohortObstacle> {
-        let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.table_def);
+        let ddl = cohort.ddl();
+        let first = cohort.first();
+        let to = &self.record.table_def;
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
         // A sole shard's DDL runs even if it changes no column or index, like `ALTER TABLE t FORCE`.

@@ -89,7 +89,8 @@ impl Group {
         history.left_behind.extend(task.gone.iter().cloned());
         let (from, statements, sql_mode) =
             run.map_or_else(|| (record.table_def.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
-        let (target, member) = (self.target.clone(), owner.map(|it| it.table.clone()));
+        let target = self.target.clone();
+        let member = owner.map(|it| it.table.clone());
         let execution = Execution { target, member, attempt: 0, from, statements, sql_mode, record };
         Some(RunningExecution { source, execution, refusal: None })
     }
@@ -155,7 +156,8 @@ impl Group {
         let at_new_ddl = cohorts.iter().filter(|cohort| !cohort.is_repetition());
         let waiting: BTreeSet<&Shard> = at_new_ddl.flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
         let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
-        let (mut passed, mut blocked) = (Vec::new(), Vec::new());
+        let mut passed = Vec::new();
+        let mut blocked = Vec::new();
         // A pending contraction runs by itself and before the next DDL, which may add the same column again.
         let mut is_contract_due = true;
         if !forced.is_empty() {

@@ -22,7 +22,8 @@ impl Group {
     /// `None` if the merged table has no lock.
     pub(crate) fn grid(&self, task: &TaskSettings) -> Option<Grid> {
         let view = self.view.as_ref()?;
-        let (writers, waiters) = (self.writers(task), self.waiters(task));
+        let writers = self.writers(task);
+        let waiters = self.waiters(task);
         let merged = self.record.as_ref().map(|it| &it.table_def).or(waiters.first().map(|it| it.after.1));
         let cohorts = merged.map(|merged| Cohort::all(&self.target, merged, waiters)).unwrap_or_default();
         let mut columns = self.rollout_columns(&writers);

@@ -28,7 +28,8 @@ impl Group {
         if self.view.is_none() || self.running.is_some() || !task.silent.is_empty() {
             return None;
         }
-        let (draft, waiters) = (self.draft(task)?, self.waiters(task));
+        let draft = self.draft(task)?;
+        let waiters = self.waiters(task);
         let waiting: BTreeSet<&Shard> = waiters.iter().map(|waiter| &waiter.ticket.shard).collect();
         let mut cohorts = draft.cohorts(waiters);
         if position.is_none() {

@@ -102,7 +102,8 @@ impl Group {
                 let at_other_ddl = with_ddl.next();
                 view.dissent = at_other_ddl.map(|_| Dissent::OtherDdl);
                 view.reason = at_other_ddl.map_or(reason.clone(), |(other, _)| {
-                    let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
+                    let shards = some_of(&other.shards());
+                    let sql = shortened(&other.shown_statements().join("; "));
                     format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
                 });
                 // The shards' definitions conflict, so suggest detaching the one that waits.
@@ -155,13 +156,16 @@ impl Group {
     /// Describes one differing column or index. `newest` is its definition after the last DDL; shards that have it
     /// count as arrived. `may_contract` means that the target has yet to drop or narrow it.
     fn view_of_rollout(&self, draft: &Draft<'_>, rollout: &Rollout) -> Option<LockView> {
-        let (element, (statements, newest)) = (&rollout.element, rollout.shown.as_ref()?);
+        let element = &rollout.element;
+        let (statements, newest) = rollout.shown.as_ref()?;
         let parties = rollout.parties(&draft.writers);
         let arrived = shards_of(&parties, |it| it.actual.is_same(newest));
         let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
-        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
+        let statements = statements.clone();
+        let workaround = Unlock::ForceRemove;
         if missing.is_empty() && rollout.may_contract && !draft.undefined.is_empty() {
-            let (kind, missing) = (DdlKind::Contract, Vec::from_iter(draft.undefined.iter().copied().cloned()));
+            let kind = DdlKind::Contract;
+            let missing = Vec::from_iter(draft.undefined.iter().copied().cloned());
             let reason = format!(
                 "No shard waits, and the target does not change {element} while the definition of {} is unknown.",
                 some_of(&missing)

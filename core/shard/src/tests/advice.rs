@@ -47,7 +47,8 @@ fn lock_of_three(clauses: &[&str]) -> LockView {
 
 #[test]
 fn a_missing_shard_is_told_the_ddl_of_a_minority_but_not_one_of_two_ddls() {
-    let (missing, rename) = (TableName::new("s", "b1"), "RENAME COLUMN x TO z");
+    let missing = TableName::new("s", "b1");
+    let rename = "RENAME COLUMN x TO z";
     assert_eq!(lock_of_three(&[rename]).statements_for(&missing), Some(vec![format!("ALTER TABLE `s`.`b1` {rename}")]));
     assert_eq!(lock_of_three(&[rename, "RENAME COLUMN y TO w"]).statements_for(&missing), None);
 }

@@ -37,7 +37,8 @@ fn for_second_target(mut report: ShardReport, offset: u64) -> ShardReport {
 
 /// Sources `a` and `b` wait for an operator in the first lock. Source `a` also waits in the second one, at `offset`.
 fn two_locks(offset: u64) -> Locks {
-    let (first, second) = (at_switch(["a1", "b1"], 2), at_switch(["a2", "b2"], 1));
+    let first = at_switch(["a1", "b1"], 2);
+    let second = at_switch(["a2", "b2"], 1);
     let mut locks = first.leader(Mode::StrictOptimistic);
     for id in first.stored.keys() {
         let mut report = first.report(id);
@@ -62,7 +63,8 @@ fn a_command_is_for_the_oldest_ddl_of_each_source() {
 
 #[test]
 fn a_command_splits_a_lock_only_if_several_sources_choose_it() {
-    let (a, b) = (source("a"), source("b"));
+    let a = source("a");
+    let b = source("b");
     assert_eq!(two_locks(9).lock_split_by_binlog_command(&[&a, &b], None), Some(target()));
     assert_eq!(two_locks(9).lock_split_by_binlog_command(&[&a], None), None);
     assert_eq!(two_locks(0).lock_split_by_binlog_command(&[&a, &b], None), None);

@@ -72,15 +72,24 @@ struct Explorer {
 
 /// Checks that an end can be reached from every state without a further fault. Returns the numbers of states and steps.
 pub(super) fn explore(world: World, mode: Mode, operator: Operator, at_end: impl Fn(&World, &Locks)) -> (usize, usize) {
-    let (sources, shards) = (world.stored.keys().cloned().collect(), world.shards.keys().cloned().collect());
-    let (worlds, leaders, reports, answers) = (Pool::new(), Pool::new(), Pool::new(), Pool::new());
+    let sources = world.stored.keys().cloned().collect();
+    let shards = world.shards.keys().cloned().collect();
+    let worlds = Pool::new();
+    let leaders = Pool::new();
+    let reports = Pool::new();
+    let answers = Pool::new();
     let mut it = Explorer { operator, sources, shards, worlds, leaders, reports, answers, results: HashMap::new() };
     let first =
         State { leader: it.leaders.add(world.leader(mode)), world: it.worlds.add(world), calls: [Call::None; 3] };
-    let (mut states, mut numbers, mut comes_from) = (vec![first], HashMap::from([(first, 0)]), vec![Vec::new()]);
-    let (mut at, mut n_steps, mut ends) = (0, 0, Vec::new());
+    let mut states = vec![first];
+    let mut numbers = HashMap::from([(first, 0)]);
+    let mut comes_from = vec![Vec::new()];
+    let mut at = 0;
+    let mut n_steps = 0;
+    let mut ends = Vec::new();
     while let Some(&state) = states.get(at) {
-        let (normal, faults) = (it.steps(state), it.faults(state));
+        let normal = it.steps(state);
+        let faults = it.faults(state);
         for (idx, &next) in normal.iter().chain(&faults).enumerate().filter(|(_, next)| **next != state) {
             let number = *numbers.entry(next).or_insert_with(|| {
                 states.push(next);
@@ -162,8 +171,8 @@ impl Explorer {
     fn is_quiet(&mut self, State { world, leader, calls }: State) -> bool {
         calls == [Call::None; 3]
             && (0..self.sources.len()).all(|source| {
-                let (report, answer) =
-                    (self.result(Step::Report { world, source }), self.result(Step::Answer { leader, source }));
+                let report = self.result(Step::Report { world, source });
+                let answer = self.result(Step::Answer { leader, source });
                 self.result(Step::Deliver { leader, source, report }) == leader && self.answers.get(answer).is_empty()
             })
     }
@@ -188,8 +197,9 @@ impl Explorer {
             }),
             Step::Report { world, source } => self.reports.add(self.worlds.get(world).report(&self.sources[source])),
             Step::Deliver { leader, source, report } => {
-                let (source, report, n_known) =
-                    (&self.sources[source], self.reports.get(report), self.leaders.values.len());
+                let source = &self.sources[source];
+                let report = self.reports.get(report);
+                let n_known = self.leaders.values.len();
                 let next = self.leaders.change(leader, |it| deliver(it, source, report.clone()));
                 if let Some(new) = self.leaders.values.get(n_known) {
                     let mut successor = reloaded(new);

@@ -27,7 +27,8 @@ fn informed(world: &World, mode: Mode) -> Locks {
 #[test]
 fn one_execution_lets_2000_shards_pass() {
     for (mode, clauses) in [(Mode::Optimistic, "RENAME COLUMN x TO z"), (Mode::Pessimistic, "ADD c INT")] {
-        let (mut world, owner) = (waiting(2000, clauses), source("a"));
+        let mut world = waiting(2000, clauses);
+        let owner = source("a");
         let mut locks = informed(&world, mode);
         world.begin(&owner, &locks.answer(&owner).executions[0]);
         world.finish(&owner);
@@ -70,7 +71,8 @@ fn a_long_statement_runs_whole_is_kept_once_per_source_and_is_shown_cut() {
 #[test]
 fn a_report_without_its_definitions_decides_nothing() {
     let world = waiting(2, "ADD c INT");
-    let (mut locks, mut broken) = (world.leader(Mode::Optimistic), world.report(&source("b")));
+    let mut locks = world.leader(Mode::Optimistic);
+    let mut broken = world.report(&source("b"));
     broken.table_defs.clear();
     deliver(&mut locks, &source("a"), world.report(&source("a")));
     deliver(&mut locks, &source("b"), broken);
@@ -81,7 +83,8 @@ fn a_report_without_its_definitions_decides_nothing() {
 /// A worker leaves out TRUNCATE and DROP of every target that has a version.
 #[test]
 fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
-    let (mut world, own) = (World::new(table("(x INT)")), source("a"));
+    let mut world = World::new(table("(x INT)"));
+    let own = source("a");
     world.add("a1", table("(x INT)"), Phase::Active);
     world.add("b1", table("(x INT)"), Phase::Absent);
     let mut locks = world.leader(Mode::Optimistic);

@@ -33,7 +33,8 @@ fn clause(rng: &mut Rng, column: &str, new: &str, table: &Table) -> String {
 
 fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
     let step = |n: usize| {
-        let (first, n_clauses) = (rng.usize(..100), rng.usize(1..=2));
+        let first = rng.usize(..100);
+        let n_clauses = rng.usize(1..=2);
         let column = |at: usize| &table.columns[1 + (first + at) % (table.columns.len() - 1)].name;
         let clauses = Vec::from_iter((0..n_clauses).map(|at| clause(rng, column(at), &format!("c{n}_{at}"), table)));
         *table = follow(&target(), table, &statements(&clauses.join(", ")), 0)?;
@@ -95,7 +96,8 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
         world.shard(name).todo.extend(["CREATE TABLE".to_owned()].iter().chain(&history[version..]).cloned());
         created_after.insert(name, n_passed);
     }
-    let (mut locks, names) = (world.leader(mode), [&SHARDS[..], late].concat());
+    let mut locks = world.leader(mode);
+    let names = [&SHARDS[..], late].concat();
     for _ in 0..400 {
         let name = pick(rng, &names);
         for _ in 0..rng.usize(..12) {

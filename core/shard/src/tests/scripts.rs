@@ -33,7 +33,8 @@ struct Stage {
 }
 
 fn play(script: &str) -> String {
-    let (mut stage, mut played) = (None, String::new());
+    let mut stage = None;
+    let mut played = String::new();
     for line in script.lines().filter(|line| !line.starts_with(' ')) {
         println!("{line}");
         played += &format!("{line}\n");
@@ -107,7 +108,8 @@ impl Stage {
     }
 
     fn unlock(&mut self, unlock: &Unlock) {
-        let (before, plan) = (self.locks.clone(), self.locks.plan_unlock(&target(), unlock));
+        let before = self.locks.clone();
+        let plan = self.locks.plan_unlock(&target(), unlock);
         assert_eq!(self.locks.unlock(&target(), unlock), plan);
         assert!(plan.is_ok() || self.locks == before);
         self.output
@@ -167,7 +169,9 @@ impl Stage {
 fn describe(view: &LockView) -> Vec<String> {
     let names = |shards: &[Shard]| Vec::from_iter(shards.iter().map(ToString::to_string)).join(" ");
     let workaround = print_unlock(&view.workaround);
-    let (kind, arrived, missing) = (view.kind, names(&view.arrived), names(&view.missing));
+    let kind = view.kind;
+    let arrived = names(&view.arrived);
+    let missing = names(&view.missing);
     vec![
         format!("lock: {kind}, arrived [{arrived}], missing [{missing}], workaround: {workaround}"),
         format!("  {}", view.reason),

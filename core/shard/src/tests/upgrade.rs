@@ -29,7 +29,8 @@ fn execution(locks: &Locks, of: &SourceId) -> Option<Execution> {
 
 #[test]
 fn the_first_shard_adds_a_partition_only_when_all_masters_would_decide_so() {
-    let (world, mut locks) = (adding_a_partition(), Locks::new(Mode::Optimistic));
+    let world = adding_a_partition();
+    let mut locks = Locks::new(Mode::Optimistic);
     locks.set_sources(world.stored.keys().cloned().collect());
     locks.set_cluster_version(6);
     report_all(&world, &mut locks);

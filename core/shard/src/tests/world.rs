@@ -142,7 +142,8 @@ impl World {
         for (name, shard) in self.shards.iter().filter(|(name, _)| source(name) == *of) {
             let own = id(shard.table.clone());
             let waiting = |statements, after| {
-                let (number, since) = (shard.number, UnixMillis(shard.number as i64));
+                let number = shard.number;
+                let since = UnixMillis(shard.number as i64);
                 MemberState::Waiting(Announcement {
                     number,
                     statements,
@@ -159,7 +160,8 @@ impl World {
                 Phase::Active => (Some(own), MemberState::Active),
                 Phase::NeedsCopy | Phase::Rejected => ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy),
                 Phase::Waiting => {
-                    let (statements, mut after) = (statements(&shard.todo[0]), shard.table.clone());
+                    let statements = statements(&shard.todo[0]);
+                    let mut after = shard.table.clone();
                     alter(&mut after, Vec::new(), &statements, self.sql_mode);
                     (Some(own), waiting(statements, id(after)))
                 }

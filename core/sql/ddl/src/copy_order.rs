@@ -100,11 +100,13 @@ impl CopyOrder {
         let filtered = filtered_tables(tables.iter().map(|(name, _)| *name), &links, filters);
         let mut order = Self { filtered, ..Self::default() };
         for (name, table) in tables {
-            let (mut ancestors, mut next) = (BTreeSet::new(), vec![name]);
+            let mut ancestors = BTreeSet::new();
+            let mut next = vec![name];
             while let Some(child) = next.pop() {
                 next.extend(parents.get(child).into_iter().flatten().filter(|it| ancestors.insert((*it).clone())));
             }
-            let (key, is_in_cycle) = (ChunkKey::of(table), ancestors.contains(name));
+            let key = ChunkKey::of(table);
+            let is_in_cycle = ancestors.contains(name);
             let has_moving_key = key.as_ref().is_some_and(|key| cascades_into(key, name, table));
             let reason = match (key, keys) {
                 (None, _) => Some(OneView::NoKey),

@@ -173,7 +173,8 @@ impl Piece {
         if let Body::CreateTable(create) = &self.statement.body {
             return Table::of_create_with_keys(create, name).ok();
         }
-        let (before, flavor) = (before?, self.statement.context().flavor);
+        let before = before?;
+        let flavor = self.statement.context().flavor;
         before.altered_with_keys(&self.changes_of(before), Setting { name, flavor, schema }).ok()
     }
 
@@ -306,7 +307,8 @@ impl Piece {
     /// The edits that take these items out of a list, each with a comma. Token by token, because an item may begin or end
     /// inside `/*! … */`.
     pub(crate) fn removals(&self, items: impl Iterator<Item = Range<usize>>) -> Vec<(Span, String)> {
-        let (source, mut gone) = (&self.statement.source, BTreeSet::new());
+        let source = &self.statement.source;
+        let mut gone = BTreeSet::new();
         let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
         for run in items {
             let previous = || (0..run.start).rev().find(|at| !gone.contains(at)).filter(is_comma);

@@ -121,7 +121,8 @@ impl Tracker {
         let new_name = piece.renamed_to();
         let renames = new_name.is_some() || piece.renamed_columns().next().is_some();
         let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else { return Vec::new() };
-        let (mut tables, mut changed) = (std::mem::take(&mut self.tables), Vec::new());
+        let mut tables = std::mem::take(&mut self.tables);
+        let mut changed = Vec::new();
         for TrackedTable { name: child, table } in tables.values_mut() {
             let keys = table.iter_mut().flat_map(|table| &mut table.foreign_keys);
             for key in keys.filter(|key| self.key(&key.parent(child)) == parent) {
@@ -145,7 +146,8 @@ impl Tracker {
     fn apply_to_named(&mut self, piece: &Piece) -> Vec<TableName> {
         let statement = piece.statement();
         let names: Vec<TableName> = piece.tables().map(|(_, name)| name).collect();
-        let (first, second) = (names.first(), names.get(1));
+        let first = names.first();
+        let second = names.get(1);
         match (&statement.body, first) {
             (Body::Database(database), _) => {
                 let Some(schema) = &database.name else { return Vec::new() };
@@ -153,7 +155,8 @@ impl Tracker {
                     return self.drop_schema(schema);
                 }
                 if database.charset.is_some() || database.collation.is_some() {
-                    let (charset, collation) = (database.charset.clone(), database.collation.clone());
+                    let charset = database.charset.clone();
+                    let collation = database.collation.clone();
                     self.set_schema_defaults(schema, SchemaDefaults { charset, collation });
                 }
                 Vec::new()

@@ -161,7 +161,8 @@ impl Collation {
     /// in the collation is not known.
     pub(crate) fn order_beside_ascii(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Option<Ordering> {
         let CollationRule::Folded(idx) = self.rule else { return Some(self.compare(a, b, fold)) };
-        let (a, b) = (self.key(idx, a, fold), self.key(idx, b, fold));
+        let a = self.key(idx, a, fold);
+        let b = self.key(idx, b, fold);
         let padding = self.pads.then_some(u32::from(b' '));
         let at = |key: &[u32], position: usize| key.get(position).copied().or(padding);
         let mut pairs = (0..a.len().max(b.len())).map(|position| (at(&a, position), at(&b, position)));

@@ -62,9 +62,11 @@ fn needs_order(holds: fn(Ordering) -> bool) -> bool {
 }
 
 fn documents(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bool>> {
-    let (a, b) = (a.to_json()?, b.to_json()?);
+    let a = a.to_json()?;
+    let b = b.to_json()?;
     Ok(Arc::new(move |row| {
-        let (a, b) = (a(row)?, b(row)?);
+        let a = a(row)?;
+        let b = b(row)?;
         match json::compare(&a, &b) {
             Some(order) => Some(holds(order)),
             None if needs_order(holds) => row.give_up("the order of two JSON objects is not defined"),
@@ -76,7 +78,8 @@ fn documents(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<
 fn strings(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bool>> {
     let collation = a.collation().with(b.collation())?.known()?;
     let has_ascii = [a, b].iter().any(|term| term.constant_text().is_some_and(str::is_ascii));
-    let (a, b) = (a.to_text()?, b.to_text()?);
+    let a = a.to_text()?;
+    let b = b.to_text()?;
     if !needs_order(holds) || collation.has_order() {
         return Ok(Arc::new(move |row| Some(holds(collation.compare(&a(row)?, &b(row)?, row.fold)))));
     }

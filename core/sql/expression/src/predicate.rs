@@ -43,7 +43,8 @@ impl Expression {
 
     /// The regular expressions that [`compile`](Self::compile) will compile, in the syntax of the `regex` crate.
     pub fn regexes(&self) -> Vec<String> {
-        let (mut found, mut nodes) = (Vec::new(), vec![&self.root]);
+        let mut found = Vec::new();
+        let mut nodes = vec![&self.root];
         while let Some(node) = nodes.pop() {
             let SyntaxKind::Call(name, arguments) = &node.form else { continue };
             if pattern::REGEXP_NAMES.contains(&name.as_str())

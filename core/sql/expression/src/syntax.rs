@@ -163,7 +163,8 @@ impl ExpressionParser<'_> {
 
     /// The column, with the `->'$.a'` or `->>'$.a'` that may follow it.
     fn json_path(&mut self, column: SyntaxNode) -> Result<SyntaxNode, Error> {
-        let (at, unquotes) = (self.at(), self.take("->>"));
+        let at = self.at();
+        let unquotes = self.take("->>");
         if !unquotes && !self.take("->") {
             return Ok(column);
         }
@@ -173,7 +174,8 @@ impl ExpressionParser<'_> {
     }
 
     fn operand(&mut self) -> Result<SyntaxNode, Error> {
-        let (at, text) = (self.at(), self.text);
+        let at = self.at();
+        let text = self.text;
         let expected = || Error::at(text, at, "expected a column, a value or a function");
         // MEMBER is no reserved word, so a column may have this name.
         let is_operator = self.operator().is_some_and(|(_, name)| name != "MEMBER");
@@ -320,7 +322,8 @@ fn cost(function: &str, arguments: &[SyntaxNode]) -> usize {
 
 /// The value of a quoted string. `\%` and `\_` keep their backslash, which LIKE needs.
 fn unquote(raw: &str) -> String {
-    let (mut text, mut characters) = (String::new(), raw[1..raw.len() - 1].chars());
+    let mut text = String::new();
+    let mut characters = raw[1..raw.len() - 1].chars();
     while let Some(c) = characters.next() {
         match c {
             '\\' => match characters.next() {

@@ -91,7 +91,8 @@ fn json_is_read_strictly_and_no_key_is_special() {
 
 #[test]
 fn a_very_long_number_keeps_its_magnitude() {
-    let (zeros, nines) = ("0".repeat(2000), "9".repeat(2000));
+    let zeros = "0".repeat(2000);
+    let nines = "9".repeat(2000);
     assert_eq!(verdict("CAST(s AS SIGNED) = -7", string(&format!("-{zeros}7.9"))), Ok(true));
     assert_eq!(verdict("CAST(s AS DECIMAL(5, 2)) = 1.5", string(&format!("1.5{zeros}"))), Ok(true));
     assert!(verdict("CAST(s AS SIGNED) = 0", string(&nines)).is_err());

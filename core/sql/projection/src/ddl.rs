@@ -30,7 +30,8 @@ impl SourceDdl<'_> {
             self.rules.check_covers(from, to, self.before)?;
         }
         let Some(table) = self.piece.target().filter(is_migrated) else { return Ok(()) };
-        let (old, new) = (self.rules.of(&table), self.rules.of(self.piece.renamed_to().as_ref().unwrap_or(&table)));
+        let old = self.rules.of(&table);
+        let new = self.rules.of(self.piece.renamed_to().as_ref().unwrap_or(&table));
         match self.piece.renamed_columns().find(|(from, to)| old.ignores(from) && !new.ignores(to)) {
             Some((from, to)) => Err(Error::Exposed { table, column: from.to_owned(), new_name: format!("`{to}`") }),
             None => Ok(()),
@@ -44,7 +45,8 @@ impl SourceDdl<'_> {
     pub fn projected(&self) -> Result<Option<Piece>, Error> {
         let Self { rules, piece, .. } = *self;
         let Some(table) = piece.target() else { return Ok(Some(piece.clone())) };
-        let (name, after) = (piece.renamed_to().unwrap_or_else(|| table.clone()), self.after());
+        let name = piece.renamed_to().unwrap_or_else(|| table.clone());
+        let after = self.after();
         match &after {
             Some(after) if piece.kind() == StatementKind::CreateTable => rules.check_new_table(&name, after)?,
             Some(after) => rules.check_table(&name, after)?,

@@ -141,7 +141,8 @@ impl IgnoredColumns {
             return Ok(sql.into());
         }
         let unreadable = |error: dm_ddl::Error| Error::Statement { table: name.clone(), reason: error.to_string() };
-        let (projection, (_, _, table)) = (self.of(name), parse_create(sql, SqlMode::default()).map_err(unreadable)?);
+        let projection = self.of(name);
+        let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(unreadable)?;
         self.check_new_table(name, &table)?;
         if projection.ignored_in(&table).next().is_none() {
             return Ok(sql.into());

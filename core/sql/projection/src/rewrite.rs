@@ -61,7 +61,8 @@ impl<'a> Rewrite<'a> {
     }
 
     fn keeps_alter(&mut self, clauses: &[AlterClause]) -> bool {
-        let (mut is_kept, mut additions) = (false, self.uncovered_indexes());
+        let mut is_kept = false;
+        let mut additions = self.uncovered_indexes();
         for (at, clause) in clauses.iter().enumerate() {
             if self.keeps_clause(clause) {
                 self.reposition(clause, &clauses[at..]);

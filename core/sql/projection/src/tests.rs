@@ -38,9 +38,11 @@ fn project(sql: &str) -> Result<Option<Piece>, Error> {
 
 /// False if the statement is not valid for the table.
 fn assert_commutes(sql: &str) -> bool {
-    let (projection, before) = (rules().of(&TableName::new("d", "t")), table());
+    let projection = rules().of(&TableName::new("d", "t"));
+    let before = table();
     let Some((after, _)) = piece(sql).table_def_after(Some(&before), None) else { return false };
-    let (mut expected, mut found) = (projection.table(&after).into_owned(), projection.table(&before).into_owned());
+    let mut expected = projection.table(&after).into_owned();
+    let mut found = projection.table(&before).into_owned();
     if let Some(projected) = project(sql).unwrap() {
         let text = projected.text();
         assert!(["ssn", "year", "tax"].iter().all(|name| !text.contains(name)), "{sql}: {text}");

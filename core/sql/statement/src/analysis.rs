@@ -109,7 +109,8 @@ impl PlainRead {
 /// Analyzes a statement that ran in the default database `database`, which may be empty. `source` has the source's
 /// version and global `sql_mode`. The calling thread needs a stack of [`STACK_BYTES`].
 pub fn analyze(sample: &Sample, database: &str, source: &ParseContext, catalog: &dyn Catalog) -> Analysis {
-    let (sql, context) = (sample.sql.reveal(), sample.settings.context(source));
+    let sql = sample.sql.reveal();
+    let context = sample.settings.context(source);
     let tokens = sample.sql.tokens(&context).into_iter();
     let words: Vec<_> =
         tokens.map(|it| if it.kind == TokenKind::Text { "" } else { &sql[it.span.start..it.span.end] }).collect();
@@ -208,7 +209,8 @@ fn expand_views(
     catalog: &dyn Catalog,
 ) -> Result<Vec<Outline>, Reason> {
     let context = ParseContext { sql_mode: SqlMode::default(), version: None, ..*source };
-    let (mut views, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut views = Vec::new();
+    let mut seen = BTreeSet::new();
     while let Some(name) = names.pop() {
         if !seen.insert(name.clone()) {
             continue;

@@ -74,7 +74,8 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
     let mut parentheses = Vec::new();
     // The depth of the call whose options are being hidden.
     let mut hidden_depth = None;
-    let (mut takes_modifier, mut is_before_set) = (false, false);
+    let mut takes_modifier = false;
+    let mut is_before_set = false;
     for (idx, token) in tokens.iter().enumerate() {
         let at = |offset, list| is_at(tokens, idx, offset, list);
         if token.is("(") {
@@ -121,7 +122,8 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
 }
 
 fn word(tokens: &[Token], idx: usize) -> Parsed {
-    let (token, is_call) = (&tokens[idx], is_at(tokens, idx, 1, "("));
+    let token = &tokens[idx];
+    let is_call = is_at(tokens, idx, 1, "(");
     let with = |keyword| Parsed::Word(Word { value: token.text.clone(), quote_style: None, keyword });
     match token.text.to_ascii_uppercase().as_str() {
         "DISTINCTROW" => with(Keyword::DISTINCT),

@@ -238,7 +238,8 @@ proptest! {
     #[test]
     fn spliced_statements_do_not_panic(cuts in any::<[prop::sample::Index; 4]>()) {
         let lines: Vec<Vec<_>> = HARMLESS.lines().chain(HOSTILE.lines()).map(|it| it.chars().collect()).collect();
-        let (head, tail) = (cuts[0].get(&lines), cuts[1].get(&lines));
+        let head = cuts[0].get(&lines);
+        let tail = cuts[1].get(&lines);
         let sql: String = head[..cuts[2].index(head.len())].iter().chain(&tail[cuts[3].index(tail.len())..]).collect();
         for form in [Form::Complete, Form::Digest] {
             analysis_in("shop", form, SqlMode::default(), &sql);

@@ -69,7 +69,8 @@ pub(crate) fn is_at(tokens: &[Token], idx: usize, offset: isize, list: &str) -> 
 pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, Reason> {
     let mut lexed = lex(sql, context).map_err(|_| Reason::Syntax)?.tokens;
     lexed.pop_if(|it| it.kind == TokenKind::Symbol(';'));
-    let (mut tokens, mut end) = (Vec::<Token>::new(), 0);
+    let mut tokens = Vec::<Token>::new();
+    let mut end = 0;
     for it in lexed {
         if it.span.start < end {
             continue;

@@ -28,7 +28,8 @@ pub(crate) fn copy_again(alter: &Piece) -> String {
         .chain(partner())
         .map(copy_command)
         .collect();
-    let (replace, copies) = (replace_command(&drops), copies.join(" && "));
+    let replace = replace_command(&drops);
+    let copies = copies.join(" && ");
     // A copy into the existing table does not reproduce a RENAME or a partition change, so those need the DROP.
     let outlasts_copy = |change: &Change| match change {
         Change::Partition(change) => *change != PartitionChange::Truncate,

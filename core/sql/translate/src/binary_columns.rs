@@ -12,7 +12,8 @@ impl BinaryColumns {
     /// Whether a pattern matches this column of a source table.
     pub fn contains(&self, table: &TableName, column: &str) -> bool {
         let matches = |(part, name): (&str, &str)| {
-            let (part, name) = (part.to_lowercase(), name.to_lowercase());
+            let part = part.to_lowercase();
+            let name = name.to_lowercase();
             part.strip_suffix('*').map_or(part == name, |start| name.starts_with(start))
         };
         self.0.iter().any(|it| it.split('.').zip([table.schema.as_str(), table.table.as_str(), column]).all(matches))

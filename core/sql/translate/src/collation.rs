@@ -89,7 +89,8 @@ impl Servers {
     /// The charsets that the source's column may have if the target's has this charset and collation: the charset
     /// itself, and those for which it is the substitute.
     pub fn charsets_behind(&self, charset: &str, collation: Option<&str>) -> BTreeSet<String> {
-        let (charset, target) = (standard_name(charset), &self.target);
+        let charset = standard_name(charset);
+        let target = &self.target;
         let there = collation.map(standard_name).or_else(|| target.charsets.get(&charset).cloned());
         let leads_there = |own: &&String| {
             let nearest = target.nearest_collation(own);

@@ -67,7 +67,8 @@ impl ImplicitKeys {
     /// A RENAME that finds no index is not an error. If TiDB rejects the ALTER, its fallback (one statement per change)
     /// runs instead and adds each index under its final name.
     pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
-        let (mut drops, mut renames) = (Vec::new(), Vec::new());
+        let mut drops = Vec::new();
+        let mut renames = Vec::new();
         for key in &self.replaced {
             match self.successor(key) {
                 Some(new) if new.name == key.name => {}

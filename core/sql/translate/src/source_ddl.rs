@@ -125,7 +125,8 @@ impl<'a> SourceDdl<'a> {
     /// indexes, so they do not block a collation change. Always false for GBK and the other `gb` charsets.
     pub(crate) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
         let collations = [self.collation_before(old), self.collation_after(new)];
-        let (from, to) = (self.mapping.type_in_target(self.before, old), self.mapping.type_in_target(self.after, new));
+        let from = self.mapping.type_in_target(self.before, old);
+        let to = self.mapping.type_in_target(self.after, new);
         let is_shorter = from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
         let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
         let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });

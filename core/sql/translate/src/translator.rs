@@ -233,7 +233,8 @@ impl Translator {
         let piece = without_version_comments(piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(None, None).unzip();
         let ddl = self.source_ddl(&piece, None, after.as_ref());
-        let (keys, mut warnings) = (ImplicitKeys::new(keys.unwrap_or_default()), BTreeSet::new());
+        let keys = ImplicitKeys::new(keys.unwrap_or_default());
+        let mut warnings = BTreeSet::new();
         let mut rewrite = Rewrite::new(ddl, &mut warnings);
         let text = match &piece.statement().body {
             Body::Database(database) => rewrite.database(database)?,
@@ -291,7 +292,8 @@ impl Translator {
         let Some(piece) = piece else { return Ok(Translation::default()) };
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
-        let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
+        let mut keys = ImplicitKeys::new(keys.unwrap_or_default());
+        let mut before = subject.before.cloned();
         // The source silently drops a foreign key's implicit index when another replaces it. TiDB does not, so the old
         // index is renamed first if its name is reused.
         let temporary_renames = match (&mut before, &after) {
@@ -301,7 +303,8 @@ impl Translator {
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
         let with_copy = |reason| Unsupported { advice: copy_again(&piece), ..reason };
         let table = table_of(&piece);
-        let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
+        let mut warnings = BTreeSet::new();
+        let mut doubts = Vec::new();
         let planned =
             AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, temporary_renames);
         let has_other_doubts = !doubts.is_empty();

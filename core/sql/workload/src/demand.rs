@@ -20,7 +20,8 @@ pub enum Demand {
 impl Demand {
     /// The demands of a request that begins with SET or START TRANSACTION, sorted and without repetitions.
     pub fn of(sample: &Sample) -> Vec<Self> {
-        let (sql, context) = (sample.sql.reveal(), sample.settings.context(&ParseContext::default()));
+        let sql = sample.sql.reveal();
+        let context = sample.settings.context(&ParseContext::default());
         let tokens = sample.sql.tokens(&context);
         let mut words = tokens.iter().map(|token| {
             let text = &sql[token.span.start..token.span.end];
@@ -82,7 +83,8 @@ mod tests {
 
     /// The demands that a workload still shows.
     fn recorded(sql: &str) -> Vec<Demand> {
-        let (mut workload, mut merged) = (Workload::default(), Workload::default());
+        let mut workload = Workload::default();
+        let mut merged = Workload::default();
         workload.record("shop", Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() }, 1);
         merged.merge(&workload);
         let kinds = merged.kinds();

@@ -23,9 +23,12 @@ impl Sample {
 impl Pattern {
     pub(crate) fn of(sample: &Sample) -> Self {
         let sql = sample.sql.reveal();
-        let (mut text, mut classes, mut end) = (String::new(), 0, 0);
+        let mut text = String::new();
+        let mut classes = 0;
+        let mut end = 0;
         // Offsets in `text`: of the open parentheses, and of the group that closed last at each depth.
-        let (mut open, mut closed) = (Vec::new(), 0..0);
+        let mut open = Vec::new();
+        let mut closed = 0..0;
         for Token { kind, span, .. } in sample.sql.tokens(&sample.settings.context(&ParseContext::default())) {
             let raw = &sql[span.start..span.end];
             if span.start > end && !text.is_empty() {
@@ -73,7 +76,8 @@ fn ends_with(text: &str, keyword: &str) -> bool {
 
 fn classes_of(quoted: &str) -> u8 {
     let value = quoted.trim_matches(['\'', '"']);
-    let (has_upper, has_lower) = (value.contains(char::is_uppercase), value.contains(char::is_lowercase));
+    let has_upper = value.contains(char::is_uppercase);
+    let has_lower = value.contains(char::is_lowercase);
     let classes = [
         has_upper && has_lower,
         has_upper && !has_lower,

@@ -47,7 +47,8 @@ impl Sample {
 /// Returns what may be kept of a statement that ran in the default database `database`. Applying it again changes
 /// nothing.
 pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
-    let (sql, context) = (sample.sql.reveal(), sample.settings.context(&ParseContext::default()));
+    let sql = sample.sql.reveal();
+    let context = sample.settings.context(&ParseContext::default());
     let (tokens, is_complete) = match lex(sql, &context) {
         Ok(lexed) => (lexed.tokens, true),
         Err(_) => (sample.sql.tokens(&context), false),

@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn few_samples_count_nearly_all_calls_and_miss_no_rare_statement() {
-        let (mut sampler, mut weights) = (Sampler::default(), Vec::new());
+        let mut sampler = Sampler::default();
+        let mut weights = Vec::new();
         let mut record = |n_calls| {
             weights.push(n_calls);
             true

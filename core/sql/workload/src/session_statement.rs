@@ -73,7 +73,8 @@ fn is_listed(word: &str, list: &str) -> bool {
 }
 
 fn print(words: &[String]) -> String {
-    let (mut sql, mut previous) = (String::new(), "(");
+    let mut sql = String::new();
+    let mut previous = "(";
     for word in words {
         if !is_listed(previous, "( . @ :") && !is_listed(word, "( ) . ,") {
             sql.push(' ');

@@ -243,7 +243,8 @@ fn a_variable_is_a_sessions_own_only_while_it_has_a_constant() {
 
 #[test]
 fn one_call_without_a_variable_counts_although_its_sample_is_not_kept() {
-    let (mut workload, mut merged) = (Workload::default(), Workload::default());
+    let mut workload = Workload::default();
+    let mut merged = Workload::default();
     let mut record = |set: &str, id: u32| {
         let mut settings = Settings::default();
         settings.apply(set);

@@ -61,7 +61,9 @@ impl Transport {
     }
 
     async fn receive(&self, body: Incoming, host: &str) -> Result<Vec<u8>, HttpError> {
-        let (start, mut body, mut content) = (Instant::now(), Box::pin(body), Vec::new());
+        let start = Instant::now();
+        let mut body = Box::pin(body);
+        let mut content = Vec::new();
         loop {
             let frame = timeout_at(self.deadline(start, content.len()), poll_fn(|cx| body.as_mut().poll_frame(cx)));
             let Some(frame) = frame.await.map_err(|_| timed_out(host))? else { return Ok(content) };

@@ -104,7 +104,8 @@ impl World {
     }
 
     fn validator_move(&mut self, step: Step) {
-        let (end, dirty) = (self.binlog.len(), self.open.map_or(self.visible, |(open, _)| open.version));
+        let end = self.binlog.len();
+        let dirty = self.open.map_or(self.visible, |(open, _)| open.version);
         match step {
             Step::OpenWindow => self.window = (end, end),
             Step::ReadUncommitted => self.uncommitted = Some(dirty),
@@ -176,7 +177,8 @@ impl World {
 fn explore(steps: &[Step], mutant: Option<Mutant>, is_wanted: impl Fn(Violation) -> bool) -> Result<usize, Box<World>> {
     const CHILD: &str = "id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE";
     let plan = plan(CHILD, CHILD);
-    let (mut seen, mut stack) = (BTreeSet::new(), vec![World { visible: 1, target: 1, ..World::default() }]);
+    let mut seen = BTreeSet::new();
+    let mut stack = vec![World { visible: 1, target: 1, ..World::default() }];
     while let Some(mut world) = stack.pop() {
         let Some(step) = steps.get(world.step_idx) else {
             if world.judge(world.outcome(&plan, mutant)).is_err_and(&is_wanted) {

@@ -34,7 +34,8 @@ impl TablePlan {
     /// rows.
     pub fn traversals(&self) -> Vec<Traversal> {
         let first_order = |reader| self.orders(reader).next().unwrap_or_default();
-        let (of_source, of_target) = (first_order(&self.sources[0]), first_order(&self.target));
+        let of_source = first_order(&self.sources[0]);
+        let of_target = first_order(&self.target);
         let ranges = |driver, order| Traversal { driver, order, looks_up: false };
         let lookups = |driver, order| Traversal { driver, order, looks_up: true };
         let has_same_index = self.orders(&self.target).any(|order| order.first() == of_source.first());
@@ -92,7 +93,8 @@ impl TablePlan {
     /// Whether a range holds nearly the same rows on all sides.
     fn sorts_alike(&self, order: &[usize]) -> bool {
         let sorting = |reader: &Reader, at: usize| {
-            let (table, column_idx) = (&reader.side.table_def, reader.fields[at].column_idx?);
+            let table = &reader.side.table_def;
+            let column_idx = reader.fields[at].column_idx?;
             let data_type = &table.columns[column_idx].data_type;
             let ignores_case =
                 table.column_collation(column_idx).map_or(!reader.side.is_tidb, |it| it.ends_with("_ci"));

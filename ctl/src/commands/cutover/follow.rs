@@ -58,8 +58,10 @@ pub(super) fn is_open(status: &CutoverStatus) -> bool {
 }
 
 async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role) -> Result<()> {
-    let (mut progress, mut status) = (Progress::default(), tx.borrow().clone());
-    let (id, mut outage_began) = (status.id, None);
+    let mut progress = Progress::default();
+    let mut status = tx.borrow().clone();
+    let id = status.id;
+    let mut outage_began = None;
     loop {
         progress.show(&status);
         if status.needs_decision || matches!(status.stage(), CutoverStage::Done | CutoverStage::Undone) {

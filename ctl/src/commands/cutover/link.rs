@@ -181,7 +181,8 @@ impl<'a> Link<'a> {
         send: impl AsyncFn(&mut Master) -> Result<Response<CutoverResponse>, Status>,
         has_effect: impl Fn(Option<&CutoverStatus>) -> bool,
     ) -> Result<Option<CutoverStatus>> {
-        let (deadline, mut is_in_doubt) = (Instant::now() + PATIENCE, false);
+        let deadline = Instant::now() + PATIENCE;
+        let mut is_in_doubt = false;
         loop {
             let error = match self.attempt(limit, &send).await {
                 Ok(response) => return Ok(response.cutover),

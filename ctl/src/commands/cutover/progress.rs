@@ -125,9 +125,12 @@ mod tests {
     #[test]
     fn only_a_long_wait_gets_a_line_and_only_one() {
         let step = CutoverStep { title: "Check".into(), state: "running".into(), ..Default::default() };
-        let (source_side, target_side) = ("db1:3306/shop".to_owned(), "db2:3306/shop".to_owned());
+        let source_side = "db1:3306/shop".to_owned();
+        let target_side = "db2:3306/shop".to_owned();
         let status = CutoverStatus { steps: vec![step], source_side, target_side, ..Default::default() };
-        let (mut progress, began, mut lines) = (Progress::default(), Instant::now(), Vec::new());
+        let mut progress = Progress::default();
+        let began = Instant::now();
+        let mut lines = Vec::new();
         for (second, wait) in [
             (0, "the list of tables"),
             (1, "validation (up to (bin.1, 4))"),

@@ -31,7 +31,8 @@ pub(super) fn write(
             path.symlink_metadata()
                 .is_ok_and(|it| !it.is_file() || !fs::read(path).is_ok_and(|it| it == html.as_bytes()))
         };
-        let (mut path, mut number) = (path_of("validation.html"), 1_u64);
+        let mut path = path_of("validation.html");
+        let mut number = 1_u64;
         while has_other_report(&path) {
             number += 1;
             path = path_of(&format!("validation-{number}.html"));
@@ -69,7 +70,8 @@ mod tests {
     #[test]
     fn a_script_leaves_its_directory_neither_by_its_name_nor_by_a_link() {
         let root = tempfile::tempdir().unwrap();
-        let (directory, victim) = (root.path().join("scripts"), root.path().join("victim"));
+        let directory = root.path().join("scripts");
+        let victim = root.path().join("victim");
         let path = directory.join("..%2Ft-%2F..%2Fx.sql");
         fs::create_dir(&directory).unwrap();
         std::os::unix::fs::symlink(&victim, &path).unwrap();

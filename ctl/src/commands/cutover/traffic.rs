@@ -65,7 +65,8 @@ impl Traffic<'_> {
     }
 
     async fn retry(&self, command: TrafficCommand) -> Result<bool, Stuck> {
-        let (endpoints, deadline) = (endpoints(&self.link.task, &self.status.borrow()), Instant::now() + RETRY_LIMIT);
+        let endpoints = endpoints(&self.link.task, &self.status.borrow());
+        let deadline = Instant::now() + RETRY_LIMIT;
         let mut shown = String::new();
         say(&format!("Running the {} command", command.as_str()));
         while let Err(error) = self.commands.run(command, &endpoints).await {
@@ -109,7 +110,9 @@ impl Traffic<'_> {
     }
 
     fn request(&self, op: CutoverOp, command: TrafficCommand, reason: String) -> OperateCutoverRequest {
-        let (task, id, command) = (self.link.task.clone(), self.status.borrow().id, command.as_str().to_owned());
+        let task = self.link.task.clone();
+        let id = self.status.borrow().id;
+        let command = command.as_str().to_owned();
         OperateCutoverRequest { task, op: op.into(), id, command, reason }
     }
 

@@ -43,14 +43,16 @@ const NOT_WRITTEN: Code = Code::new(
 );
 
 pub(crate) async fn run(globals: &Globals, output: Option<PathBuf>, log_files: &[PathBuf]) -> Result<CommandOutput> {
-    let (created, bundle) = (Timestamp::now(), Box::pin(gather(globals, log_files)).await);
+    let created = Timestamp::now();
+    let bundle = Box::pin(gather(globals, log_files)).await;
     let missing = bundle.missing();
     ensure!(
         !bundle.is_empty(),
         Report::new(NOTHING_COLLECTED, Retry::Never, "nothing could be collected").with_cause(missing.join("; "))
     );
     let path = output.unwrap_or_else(|| format!("{}.tar.gz", archive::name(created)).into());
-    let (file, bytes) = (path.display().to_string(), archive::pack(&bundle, created)?);
+    let file = path.display().to_string();
+    let bytes = archive::pack(&bundle, created)?;
     write_new(&path, &bytes).map_err(|error| {
         Report::new(NOT_WRITTEN, Retry::Never, format!("cannot write {file}")).with_cause(error.to_string())
     })?;
@@ -77,7 +79,8 @@ async fn gather(globals: &Globals, log_files: &[PathBuf]) -> Bundle {
 
 /// A pipe has no length, and is read completely.
 fn tail(path: &Path) -> Result<String> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
     if let Some(start) = file.metadata()?.len().checked_sub(LOG_TAIL_BYTES) {
         file.seek(SeekFrom::Start(start))?;
     }

@@ -148,7 +148,8 @@ impl LocalCluster {
     /// Returns when the master accepts requests.
     pub(super) async fn start_master(&mut self, globals: &Globals) -> Result<Master> {
         fs::write(self.directory.join(OWNER_FILE), &self.task).context("write to the state directory")?;
-        let (name, addr) = (format!("migrate-{}", self.task), self.master_addr());
+        let name = format!("migrate-{}", self.task);
+        let addr = self.master_addr();
         // It has no peers, so any port will do for Raft.
         let flags = ["--name", &name, "--master-addr", &addr, "--peer-urls=127.0.0.1:0", "--data-dir=master"];
         let ready = self.directory.join(READY_FILE);
@@ -213,7 +214,8 @@ impl LocalCluster {
     }
 
     fn spawn(&mut self, name: &'static str, flags: &[&str]) -> Result<()> {
-        let (path, log) = (env::current_exe()?.with_file_name(name), self.directory.join(format!("{name}.log")));
+        let path = env::current_exe()?.with_file_name(name);
+        let log = self.directory.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).context("open the log file")?;
         let environment = env::vars_os().filter(|(key, _)| {
             ![ARGUMENTS_ENV, SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV]

@@ -20,7 +20,8 @@ pub(super) async fn run(
     for (source, server) in migration.sources.iter().zip(&mut servers.sources) {
         let (tables, others): (Vec<_>, Vec<_>) =
             server.tables().await?.into_iter().partition(|it| source.selects(&it.name));
-        let (product, address) = (printable(&server.product()), source.url.address());
+        let product = printable(&server.product());
+        let address = source.url.address();
         screen.print("Source", &format!("{product} at {address}, {}", amount(&tables, &others)));
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }

@@ -108,7 +108,9 @@ impl Progress {
 
     /// `elapsed` counts from the start or resumption of the task.
     pub(super) fn update(&mut self, status: &QueryStatusListResponse, elapsed: Duration) -> Update {
-        let (mut phases, mut syncs, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut phases = Vec::new();
+        let mut syncs = Vec::new();
+        let mut problems = Vec::new();
         for one in &status.sources {
             let source = one.source_status.as_ref().map_or("", |it| it.source.as_str());
             for subtask in &one.sub_task_status {
@@ -229,8 +231,8 @@ impl Progress {
 
     fn index_text(&self) -> String {
         let all = || self.copies.values().flat_map(|load| &load.indexes);
-        let (n_done, n_tables): (i64, i64) =
-            (all().map(|it| it.completed_tables).sum(), all().map(|it| it.total_tables).sum());
+        let n_done: i64 = all().map(|it| it.completed_tables).sum();
+        let n_tables: i64 = all().map(|it| it.total_tables).sum();
         let mut parts = vec![format!("{n_done} of {}", human::plural(n_tables, "table"))];
         if let Some(build) = all().flat_map(|it| &it.running).max_by_key(|it| it.elapsed_seconds) {
             parts.push(format!(

@@ -106,7 +106,8 @@ pub(super) fn without_cluster(proxy: &ProxyInfo) -> String {
 
 /// How a proxy gets into a cluster with TLS or access control.
 fn credential(migration: &Migration, globals: &Globals) -> Option<String> {
-    let (dmctl, task) = (globals.dmctl(), shell_word(&migration.name));
+    let dmctl = globals.dmctl();
+    let task = shell_word(&migration.name);
     let name = shell_word(&format!("proxy-{}", migration.name));
     let tls = if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
     (globals.tls.is_some() || globals.token.is_some()).then(|| {

@@ -58,7 +58,8 @@ pub(super) async fn stored_files(globals: &Globals, master: &mut Master) -> Resu
 pub(super) async fn remove(globals: &Globals, migration: &Migration, stored: &ListConfigsResponse) -> Result<()> {
     if stored.tasks.contains_key(&migration.name) {
         // The old target may be gone. Otherwise, the new task's takeover fences the old owner.
-        let (op, name) = (TaskOp::Delete.into(), migration.name.clone());
+        let op = TaskOp::Delete.into();
+        let name = migration.name.clone();
         let request =
             OperateTaskRequest { op, name, force: true, request_id: retry::request_id(), ..Default::default() };
         let response =

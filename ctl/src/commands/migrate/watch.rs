@@ -36,8 +36,10 @@ impl MigrationRun {
     /// Returns the last line when the task is finished or stopped. An error of a replicating task does not end this:
     /// the commands that fix it need the cluster.
     pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
-        let (mut name, dmctl) = (self.migration.name.clone(), self.globals.dmctl());
-        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
+        let mut name = self.migration.name.clone();
+        let dmctl = self.globals.dmctl();
+        let began = Instant::now();
+        let mut progress = Progress::new(&name, dmctl.clone(), start);
         // The migration needs no proxy, so it goes on without a token for one.
         match proxy_command::hint(&self.migration, self.outlook, &self.globals, self.local.as_mut(), &mut master).await
         {

@@ -35,7 +35,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "check-statements takes no -s: it checks all sources of a task");
-    let (task, mut master) = (files::task_name(&args.task)?, connect(globals).await?);
+    let task = files::task_name(&args.task)?;
+    let mut master = connect(globals).await?;
     let log = args.log.as_deref().map(|path| read_log(path).with_context(|| format!("read {}", path.display())));
     let request = CheckStatementsRequest {
         task: task.clone(),
@@ -61,7 +62,8 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
 fn read_log(path: &Path) -> Result<Workload> {
     let file = File::open(path)?;
     let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("Reading the log: {bytes}")?);
-    let (mut input, mut reader) = (BufReader::new(bar.wrap_read(file)), LogReader::default());
+    let mut input = BufReader::new(bar.wrap_read(file));
+    let mut reader = LogReader::default();
     while !input.fill_buf()?.is_empty() {
         reader.feed(input.buffer());
         input.consume(input.buffer().len());
@@ -86,7 +88,8 @@ fn encode(mut workload: Workload) -> Result<Vec<u8>> {
 }
 
 async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> Result<StatementCheckResponse> {
-    let (mut shown_at, mut heard_at) = (Instant::now(), Instant::now());
+    let mut shown_at = Instant::now();
+    let mut heard_at = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let request = GetStatementCheckRequest { task: task.to_owned(), with_statements: true };

@@ -55,7 +55,8 @@ pub(crate) async fn with_progress<T>(
     let Ok(task) = files::task_name(file) else { return request.await };
     let style = ProgressStyle::with_template("checking tables {wide_bar} step {pos} of {len}");
     let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    let (is_terminal, mut next_line) = (std::io::stderr().is_terminal(), Instant::now() + FIRST_LINE);
+    let is_terminal = std::io::stderr().is_terminal();
+    let mut next_line = Instant::now() + FIRST_LINE;
     let show = |CheckProgressResponse { finished_steps, known_steps }| {
         if is_terminal {
             bar.set_length(known_steps);

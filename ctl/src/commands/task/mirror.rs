@@ -29,7 +29,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(globals: &Globals, args: &MirrorArgs) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "mirror takes no -s: a task with a proxy has one source");
-    let (task, mut master) = (files::task_name(&args.task)?, connect(globals).await?);
+    let task = files::task_name(&args.task)?;
+    let mut master = connect(globals).await?;
     let request = MirrorRequest {
         task: task.clone(),
         for_ms: args.duration.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)),
@@ -64,7 +65,8 @@ async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) ->
 }
 
 async fn poll(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> Result<MirrorResponse> {
-    let (mut shown_at, mut heard_at) = (Instant::now(), Instant::now());
+    let mut shown_at = Instant::now();
+    let mut heard_at = Instant::now();
     loop {
         let response = rpc(master.get_mirror(GetMirrorRequest { task: task.to_owned(), with_statements: true }).await)?;
         match &response.mirror {

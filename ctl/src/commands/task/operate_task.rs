@@ -51,7 +51,8 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
 
 /// Acts on the sources of `-s`, or on all sources of the task.
 async fn operate(globals: &Globals, op: TaskOp, task: &str, force: bool) -> Result<OperateTaskResponse> {
-    let (name, sources) = (task.to_owned(), globals.sources.clone());
+    let name = task.to_owned();
+    let sources = globals.sources.clone();
     let request = OperateTaskRequest { op: op.into(), name, sources, force, request_id: retry::request_id() };
     ask_idempotent(globals, request, async |master, request| master.operate_task(request).await).await
 }
@@ -117,7 +118,8 @@ async fn of_source(
         .filter(|name| !name.is_empty())
         .collect();
     let names: Vec<String> = names.into_iter().collect();
-    let (mut tasks, mut views) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut views = Vec::new();
     for batch in names.chunks(batch_size) {
         let answers = join_all(batch.iter().map(|task| operate(globals, op, task, force))).await;
         for (task, answer) in batch.iter().cloned().zip(answers) {

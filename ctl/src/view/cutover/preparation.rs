@@ -19,8 +19,8 @@ pub(crate) enum Moment {
 impl Page {
     /// `paths` are the scripts that dmctl has written.
     pub(crate) fn preparation(&self, plan: &PrepareResponse, moment: Moment, paths: &[String]) -> String {
-        let (server, remaining) =
-            (one_line(&plan.server), if moment == Moment::After { "Remaining changes" } else { "Changes" });
+        let server = one_line(&plan.server);
+        let remaining = if moment == Moment::After { "Remaining changes" } else { "Changes" };
         let statements = |title: &str, lines: &[String]| {
             section(&format!("{title} on {server}"), lines.iter().map(|line| format!("  {}", one_line(line))))
         };
@@ -37,7 +37,9 @@ impl Page {
     }
 
     fn next_step(&self, plan: &PrepareResponse, moment: Moment) -> String {
-        let (server, dmctl, task) = (one_line(&plan.server), &self.dmctl, shell_word(&self.task));
+        let server = one_line(&plan.server);
+        let dmctl = &self.dmctl;
+        let task = shell_word(&self.task);
         let lacks_login = plan.needs_administrator && !plan.account_changes.is_empty();
         match moment {
             Moment::Before => String::new(),

@@ -9,7 +9,8 @@ fn check(render: impl Fn(&Page) -> String, expected: &Expect) {
 }
 
 fn item(title: &str, state: &str, summary: &str) -> CutoverItem {
-    let (name, title) = (title.to_lowercase(), title.to_owned());
+    let name = title.to_lowercase();
+    let title = title.to_owned();
     CutoverItem { name, title, state: state.into(), summary: summary.into(), ..Default::default() }
 }
 

@@ -115,7 +115,8 @@ fn decode(literal: &str) -> Vec<u8> {
         return bytes;
     }
     let inner = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(literal);
-    let (mut bytes, mut rest) = (Vec::new(), inner.bytes());
+    let mut bytes = Vec::new();
+    let mut rest = inner.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
             b'\\' => match rest.next().unwrap_or(byte) {

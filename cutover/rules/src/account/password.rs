@@ -48,7 +48,9 @@ fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
     let mut state = digest(&[input.as_slice()]);
     let of_password = repeated(digest(&vec![password; password.len()]), password.len());
     let of_salt = repeated(digest(&vec![salt; 16 + usize::from(state[0])]), salt.len());
-    let (of_password, of_salt, nothing) = (of_password.as_slice(), of_salt.as_slice(), b"".as_slice());
+    let of_password = of_password.as_slice();
+    let of_salt = of_salt.as_slice();
+    let nothing = b"".as_slice();
     for round in 0..n_rounds {
         let previous = state.as_slice();
         let (first, last) = if round.is_multiple_of(2) { (previous, of_password) } else { (of_password, previous) };

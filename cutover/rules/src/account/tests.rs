@@ -82,7 +82,8 @@ impl Case {
             refused: BTreeSet::new(),
             own_locks: &self.own_locks,
         };
-        let (nobody, Self { is_return, adopts, .. }) = (&BTreeSet::new(), self);
+        let nobody = &BTreeSet::new();
+        let Self { is_return, adopts, .. } = self;
         let task = if *is_return { "shop-back" } else { "shop" };
         let request =
             Request { task, named: &[], definers: nobody, is_return: *is_return, adopts: *adopts, verified: nobody };

@@ -23,7 +23,8 @@ fn routes(words: &str) -> Vec<route::Rule> {
     let split = |text: &str| text.split_once('.').map_or((text.into(), String::new()), |(a, b)| (a.into(), b.into()));
     let route = |word: &str| {
         let (from, to) = word.split_once('=').unwrap();
-        let ((schema_pattern, table_pattern), (target_schema, target_table)) = (split(from), split(to));
+        let (schema_pattern, table_pattern) = split(from);
+        let (target_schema, target_table) = split(to);
         route::Rule { schema_pattern, table_pattern, target_schema, target_table, ..route::Rule::default() }
     };
     words.split_whitespace().map(route).collect()

@@ -45,7 +45,8 @@ impl Name {
     pub fn all_in(definition: &Definition) -> BTreeSet<Self> {
         let tokens = Tokens::in_context(&definition.sql, &definition.context());
         let mut level = Level { expects_table: false, is_in_list: false, is_query: true };
-        let (mut outer, mut names) = (Vec::new(), BTreeSet::new());
+        let mut outer = Vec::new();
+        let mut names = BTreeSet::new();
         for idx in 0..tokens.len() {
             let follows = |words: &[&str]| idx > 0 && words.iter().any(|word| tokens.is(idx - 1, &[*word]));
             let is_table = std::mem::take(&mut level.expects_table);

@@ -57,10 +57,12 @@ mod tests {
     /// The names of the triggers that are created for the shards `t0`, `t1`, … with these bodies.
     fn created(shards: &[&[&str]], in_target: &str) -> Vec<String> {
         let trigger = |shard_idx: usize, idx: usize, body: &str| {
-            let (name, table) = (format!("g{shard_idx}{idx}"), TableName::new("s", format!("t{shard_idx}")));
+            let name = format!("g{shard_idx}{idx}");
+            let table = TableName::new("s", format!("t{shard_idx}"));
             let sql = format!("CREATE TRIGGER {name} AFTER INSERT ON t{shard_idx} FOR EACH ROW {body}");
             let routes = Routes { objects: [(table.clone(), TableName::new("s", "t0"))].into(), ..Routes::default() };
-            let (name, table) = (TableName::new("s", name), Some(table));
+            let name = TableName::new("s", name);
+            let table = Some(table);
             let object = Object { kind: Kind::Trigger, name, table, definer: String::new(), is_active: true };
             Creation::new(object, Definition { sql, ..Definition::default() }, &routes)
         };

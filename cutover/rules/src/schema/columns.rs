@@ -21,7 +21,8 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
         target.def.columns.iter().filter_map(|it| Some(source.column(&it.name)?.0)).collect();
     let mut found = Vec::new();
     for (idx, column) in source.columns.iter().enumerate() {
-        let (name, mut faults) = (quote_identifier(&column.name), faults(shard, column, target));
+        let name = quote_identifier(&column.name);
+        let mut faults = faults(shard, column, target);
         // A repair helps unless the translation has all the same faults.
         let helps = |it: &&ShownTable| {
             let left = self::faults(shard, column, it);
@@ -102,7 +103,8 @@ fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>
 
 fn type_sql(column: &Column) -> String {
     let attribute = |is_set, text| if is_set { text } else { "" };
-    let (unsigned, zerofill) = (attribute(column.unsigned, " unsigned"), attribute(column.zerofill, " zerofill"));
+    let unsigned = attribute(column.unsigned, " unsigned");
+    let zerofill = attribute(column.zerofill, " zerofill");
     format!("{}{unsigned}{zerofill}", print::data_type(&column.data_type))
 }
 

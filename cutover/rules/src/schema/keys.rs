@@ -8,7 +8,8 @@ use super::{SchemaDifference, Shard, ShownTable, shown::Check};
 
 /// The source's keys and constraints that the target lacks.
 pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
-    let (source, translation) = (&shard.table, shard.translation.as_ref());
+    let source = &shard.table;
+    let translation = shard.translation.as_ref();
     let mut found = Vec::new();
     for index in source.def.indexes.iter().filter(|it| !has_index(shard, it, target)) {
         let sql = translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));

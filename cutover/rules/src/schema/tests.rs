@@ -11,7 +11,8 @@ fn table(body: &str) -> ShownTable {
 }
 
 fn shard(source: &str, translation: &str) -> Shard {
-    let (translation, extracted) = (Some(table(translation)), vec!["origin".to_owned()]);
+    let translation = Some(table(translation));
+    let extracted = vec!["origin".to_owned()];
     Shard { table: table(source), translation, dialects: Dialects::Different, extracted }
 }
 

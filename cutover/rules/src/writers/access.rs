@@ -64,9 +64,11 @@ pub struct Login {
 impl GrantTables {
     /// `own_users`: DM's user names on this server. `others`: its databases outside the migration.
     pub fn logins(&self, footprint: &Footprint, others: &[String], own_users: &[&str]) -> Vec<Login> {
-        let (privileges, roles) = (by_account(&self.privileges), by_account(&self.memberships));
+        let privileges = by_account(&self.privileges);
+        let roles = by_account(&self.memberships);
         let login = |(account, is_locked): &(Account, bool)| {
-            let (mut reached, mut open) = (BTreeSet::new(), Vec::from_iter(self.public_roles.iter().chain([account])));
+            let mut reached = BTreeSet::new();
+            let mut open = Vec::from_iter(self.public_roles.iter().chain([account]));
             while let Some(next) = open.pop() {
                 if reached.insert(next) {
                     open.extend(roles.get(next).into_iter().flatten());

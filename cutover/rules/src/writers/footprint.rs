@@ -107,7 +107,8 @@ fn contains(names: &BTreeSet<TableName>, pattern: &str, object: Option<&str>) ->
     if let Some(object) = object {
         return names.contains(&lower_case(&TableName::new(pattern, object)));
     }
-    let (pattern, schemas) = (pattern.to_lowercase(), names.iter().map(|it| &it.schema).collect::<BTreeSet<_>>());
+    let pattern = pattern.to_lowercase();
+    let schemas = names.iter().map(|it| &it.schema).collect::<BTreeSet<_>>();
     schemas.into_iter().any(|schema| matches_pattern(&pattern, schema))
 }
 

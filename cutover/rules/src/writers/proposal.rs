@@ -152,8 +152,8 @@ mod tests {
 
     fn login(name: &str, class: Class) -> Login {
         let (user, host) = name.split_once('@').unwrap();
-        let (account, passes_read_only) =
-            (Account { user: user.into(), host: host.into() }, class != Class::Application);
+        let account = Account { user: user.into(), host: host.into() };
+        let passes_read_only = class != Class::Application;
         Login {
             account,
             class,
@@ -166,7 +166,8 @@ mod tests {
     }
 
     fn session(user: &str, schema: &str) -> ServerSession {
-        let (user, schema) = (user.to_owned(), schema.to_owned());
+        let user = user.to_owned();
+        let schema = schema.to_owned();
         ServerSession { user, schema, host: "localhost".into(), command: "Sleep".into(), ..ServerSession::default() }
     }
 
@@ -191,13 +192,16 @@ mod tests {
             login("dm@%", Class::Own),
             login("rdsadmin@%", Class::System),
         ]);
-        let (own, pooled, named) = ([session("dm", "")], [session("app", "")], ["app".to_owned()]);
+        let own = [session("dm", "")];
+        let pooled = [session("app", "")];
+        let named = ["app".to_owned()];
         let idle = situation(&footprint, &logins, &own);
         let check = |situation: Situation<'_>, kind| {
             let Proposal { undecided, may_be_root, .. } = situation.propose(kind);
             (undecided.iter().filter(|it| !it.is_built_in()).map(|it| it.account.to_string()).collect(), may_be_root)
         };
-        let (admin, nobody) = (|| "admin@%".to_owned(), String::new);
+        let admin = || "admin@%".to_owned();
+        let nobody = String::new;
         for kind in [BlockKind::Accounts, BlockKind::Server] {
             assert_eq!(check(idle, kind), (admin(), true));
             assert_eq!(check(Situation { sessions: &pooled, ..idle }, kind), (admin(), false));
@@ -231,7 +235,8 @@ mod tests {
             login("admin@%", Class::Administrator),
             login("root@%", Class::Administrator),
         ];
-        let (of_root, named) = ([session("root", "shop")], ["app".to_owned()]);
+        let of_root = [session("root", "shop")];
+        let named = ["app".to_owned()];
         let idle = Situation { keeps_super_read_only: true, ..situation(&footprint, &logins, &[]) };
         let unlocked = |situation: Situation<'_>| {
             situation.propose(BlockKind::Server).unlocked.iter().map(|it| it.account.user.as_str()).collect::<String>()
@@ -257,8 +262,13 @@ mod tests {
             let schema = if is_seen { "shop" } else { "" }.to_owned();
             let sessions =
                 [ServerSession { user: "u".into(), schema, command: "Sleep".into(), ..ServerSession::default() }];
-            let (named, others) = (Vec::from_iter(is_named.then(|| "u@%".to_owned())), ["crm".to_owned()]);
-            let (footprint, logins, sessions, others, named) = (&footprint, &logins, &sessions, &others, &named);
+            let named = Vec::from_iter(is_named.then(|| "u@%".to_owned()));
+            let others = ["crm".to_owned()];
+            let footprint = &footprint;
+            let logins = &logins;
+            let sessions = &sessions;
+            let others = &others;
+            let named = &named;
             let situation = Situation {
                 footprint,
                 logins,
@@ -270,7 +280,9 @@ mod tests {
             };
             let found = situation.propose(if is_server { BlockKind::Server } else { BlockKind::Accounts });
 
-            let (locks, ends, case) = (!found.locks.is_empty(), !found.writers.is_empty(), (class, bits));
+            let locks = !found.locks.is_empty();
+            let ends = !found.writers.is_empty();
+            let case = (class, bits);
             let may_lock =
                 (class == Class::Application && (writes || is_named)) || (class == Class::Administrator && is_named);
             assert!(!locks || (may_lock && !is_locked && ends), "{case:?}");

@@ -38,13 +38,16 @@ enum Clause {
 impl Names {
     /// `schema`: the default database.
     pub(crate) fn find(sql: &str, schema: &str) -> Self {
-        let (tokens, schema) = (tokens(sql), schema.to_lowercase());
+        let tokens = tokens(sql);
+        let schema = schema.to_lowercase();
         let text = |idx: usize| match tokens.get(idx) {
             Some(Token::Word(text) | Token::Quoted(text)) => Some(text.as_str()),
             Some(Token::Symbol(_)) | None => None,
         };
         let is = |idx: usize, symbol| tokens.get(idx) == Some(&Token::Symbol(symbol));
-        let (mut names, mut clause, mut depth) = (Self::default(), Clause::Other, 0_usize);
+        let mut names = Self::default();
+        let mut clause = Clause::Other;
+        let mut depth = 0_usize;
         for (idx, token) in tokens.iter().enumerate().filter(|(idx, _)| *idx == 0 || !is(idx - 1, '.')) {
             let keyword = match token {
                 Token::Word(word) if !is(idx + 1, '.') => word.as_str(),
@@ -89,7 +92,8 @@ impl Names {
 fn tokens(sql: &str) -> Vec<Token> {
     let is_letter = |it: &char| it.is_alphanumeric() || matches!(it, '_' | '$') || !it.is_ascii();
     let sql = sql.to_lowercase();
-    let (mut tokens, mut chars) = (Vec::new(), sql.chars().peekable());
+    let mut tokens = Vec::new();
+    let mut chars = sql.chars().peekable();
     while let Some(first) = chars.next() {
         if first == '`' {
             let mut name = String::new();

@@ -79,7 +79,8 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
         // Neither statement shows them. MariaDB has this line among the grants.
         let sql = format!("SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}");
         for (user, host) in server.query::<(String, String)>(&sql).await? {
-            let (user, host) = (quote_identifier(&user), quote_identifier(&host));
+            let user = quote_identifier(&user);
+            let host = quote_identifier(&host);
             account.grants.push(format!("SET DEFAULT ROLE {user}@{host} FOR {name}"));
         }
     }

@@ -74,7 +74,8 @@ impl Dependencies {
     pub(super) fn add(&mut self, creation: &Creation, source: &Catalog, target: &Catalog, inventory: &Inventory) {
         let mut lacking = ignored_columns(creation, inventory);
         for used in &creation.unrouted {
-            let (from, to) = (used.resolve(&creation.object.name.schema), used.resolve(&creation.name.schema));
+            let from = used.resolve(&creation.object.name.schema);
+            let to = used.resolve(&creation.name.schema);
             let is_object = source.has(used.namespace, &from).unwrap_or(used.database.is_some());
             if !is_object || is_system(&from.schema) {
                 continue;

@@ -58,7 +58,8 @@ impl Functions {
         if !is_mariadb || wanted.is_empty() {
             return Ok(this);
         }
-        let (grants, is_automatic) = (target.grants().await?, target.is_on("automatic_sp_privileges").await?);
+        let grants = target.grants().await?;
+        let is_automatic = target.is_on("automatic_sp_privileges").await?;
         for idx in 0..wanted.len() {
             if wanted[idx].object.kind != Kind::View || wanted[idx].refusal.is_some() {
                 continue;
@@ -66,8 +67,8 @@ impl Functions {
             let view = wanted[idx].clone();
             let called = called(target, &view, wanted, stored).await?;
             for name in called {
-                let (old, new) =
-                    (find_stored(stored, Kind::Function, &name), find(wanted, Kind::Function, &name).cloned());
+                let old = find_stored(stored, Kind::Function, &name);
+                let new = find(wanted, Kind::Function, &name).cloned();
                 if grants.can_call_in(&name.schema) || (old.is_none() && new.is_none()) {
                     continue;
                 }
@@ -120,7 +121,8 @@ impl Functions {
     /// The steps for views and routines, which are in the order of their dependencies. Each comes with the object that
     /// it replaces.
     pub(super) fn steps(&self, passive: &[(&Creation, Option<&Object>)]) -> Vec<Step> {
-        let (mut steps, mut after_views) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut after_views = Vec::new();
         let views = passive.iter().filter(|(creation, _)| creation.object.kind == Kind::View);
         let borrowed = views.filter_map(|(view, _)| self.borrowed.get(&view.name)).flatten();
         for function in BTreeMap::from_iter(borrowed.map(|function| (&function.name, function))).into_values() {
@@ -155,7 +157,8 @@ impl Functions {
     /// The automatic grant is not in the binlog, so a REVOKE alone would stop the target's replicas. Error 1370 means
     /// that the account has no EXECUTE on the function, as after a first attempt.
     fn revocation(&self, creation: &Creation) -> Step {
-        let (function, account) = (&creation.name, &self.account);
+        let function = &creation.name;
+        let account = &self.account;
         let create = vec![
             "SET sql_mode = 'NO_AUTO_CREATE_USER'".to_owned(),
             format!(
@@ -175,7 +178,8 @@ async fn called(
     wanted: &[Creation],
     stored: &[Object],
 ) -> Result<BTreeSet<TableName>> {
-    let (mut pending, mut seen) = (vec![(view.name.schema.clone(), view.definition.clone())], BTreeSet::new());
+    let mut pending = vec![(view.name.schema.clone(), view.definition.clone())];
+    let mut seen = BTreeSet::new();
     let mut names = BTreeSet::new();
     while let Some((database, definition)) = pending.pop() {
         for used in Name::all_in(&definition) {

@@ -44,7 +44,8 @@ impl Comparison {
         let mut unmatched = in_migrated_databases(stored, sources, inventory);
         let mut this = Self::default();
         for (creation, dialects) in distinct(sources, target.facts()) {
-            let (kind, source) = (creation.object.kind, Version::of(creation.object.name.clone(), &creation.original));
+            let kind = creation.object.kind;
+            let source = Version::of(creation.object.name.clone(), &creation.original);
             let Some(found) = unmatched.remove(&(kind, inventory.key(&creation.name))) else {
                 // An object that the former source already lacked at the cutover did not come from there.
                 if baseline.standing(kind, &source, None) != Standing::Current {

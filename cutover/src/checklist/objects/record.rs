@@ -85,8 +85,10 @@ fn row(migration: &Migration, entry: &Entry) -> Option<String> {
         let texts = side.map(|side| [side.name.schema.as_str(), side.name.table.as_str(), side.hash.as_str()]);
         texts.map_or([None; 3], |texts| texts.map(Some)).map(literal_or_null).join(", ")
     };
-    let (target, source) = (columns(Some(entry.target.as_ref()?)), columns(entry.source.as_ref()));
-    let (task, kind) = (literal(migration.task.as_str()), entry.kind.keyword());
+    let target = columns(Some(entry.target.as_ref()?));
+    let source = columns(entry.source.as_ref());
+    let task = literal(migration.task.as_str());
+    let kind = entry.kind.keyword();
     Some(format!("({task}, '{kind}', {target}, {source}, {})", entry.is_managed))
 }
 

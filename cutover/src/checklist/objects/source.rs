@@ -42,7 +42,9 @@ impl SourceObjects {
         let listed = Vec::from_iter(stored.iter().filter(|object| is_migrated(source, object)).cloned());
         let catalog = if listed.is_empty() { None } else { Some(Catalog::read(&mut server, &stored).await?) };
         let routes = routes(source_idx, source, inventory, &listed);
-        let (mut kinds, mut needs, mut irreversible) = (BTreeSet::new(), Missing::default(), Vec::new());
+        let mut kinds = BTreeSet::new();
+        let mut needs = Missing::default();
+        let mut irreversible = Vec::new();
         for schema in routes.databases.keys() {
             // Views are listed for anybody who may select from them.
             let has_views = listed.iter().any(|it| it.kind == Kind::View && it.name.schema == *schema);

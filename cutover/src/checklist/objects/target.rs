@@ -62,13 +62,16 @@ pub(super) async fn creatable(
     let user = User::read(&mut target).await?;
     let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
     let [mut orphaned, mut denied, mut untrusted] = [const { Vec::new() }; 3];
-    let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Missing::default());
+    let mut creatable = Vec::new();
+    let mut withheld = BTreeSet::new();
+    let mut needs = Missing::default();
     for &creation in missing {
         if let Some(reason) = &creation.refusal {
             refused.entry(reason).or_default().push(creation);
             continue;
         }
-        let (definer, mut lacking) = (&creation.object.definer, user.to_create(creation));
+        let definer = &creation.object.definer;
+        let mut lacking = user.to_create(creation);
         if creation.object.kind == Kind::View {
             lacking.merge(functions.privileges(&user, creation));
         }

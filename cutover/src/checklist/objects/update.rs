@@ -82,7 +82,8 @@ impl ObjectUpdate {
         let mut target = migration.connect_target().await?;
         let entries = Vec::from_iter(self.changes.iter().filter_map(Change::announcement).chain(self.observed.clone()));
         record::store(migration, &mut target, &entries).await?;
-        let (mut failed, mut findings) = (BTreeSet::new(), Vec::new());
+        let mut failed = BTreeSet::new();
+        let mut findings = Vec::new();
         for step in &self.steps {
             let (Step::Create(program) | Step::Drop(program)) = step;
             migration.say_held_up(format!("the metadata lock to change {}", program.title), Blockers::Target);
@@ -146,7 +147,8 @@ impl ObjectUpdate {
 impl Change {
     /// `found` is the object that the target has under that name.
     pub(super) fn to(creation: &Creation, found: Option<&Object>) -> Self {
-        let (verb, kind) = (if found.is_some() { Verb::Replace } else { Verb::Create }, creation.object.kind);
+        let verb = if found.is_some() { Verb::Replace } else { Verb::Create };
+        let kind = creation.object.kind;
         let source = Some(Version::of(creation.object.name.clone(), &creation.original));
         Self { verb, kind, name: creation.name.clone(), source }
     }

@@ -42,7 +42,8 @@ impl Administrator {
             return Ok(());
         };
         let message = if number == SYNTAX_ERROR { "the server does not know this syntax" } else { message.as_str() };
-        let (server, statement) = (self.server.clone(), shown.to_owned());
+        let server = self.server.clone();
+        let statement = shown.to_owned();
         Err(AccountProblem::Refused { server, statement, reason: format!("{message} ({number})") }.into())
     }
 }

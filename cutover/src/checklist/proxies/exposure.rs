@@ -26,7 +26,8 @@ pub(super) async fn review(
     source: &Source,
     proxies: &[(String, std::result::Result<Census, String>)],
 ) -> Result<Vec<Finding>> {
-    let (mut names, mut ips) = (Vec::new(), Vec::<IpAddr>::new());
+    let mut names = Vec::new();
+    let mut ips = Vec::<IpAddr>::new();
     for (name, census) in proxies {
         if let Some(census) = census.as_ref().ok().filter(|census| !census.exposed_ips.is_empty()) {
             names.push(name);
@@ -60,7 +61,8 @@ pub(super) async fn review(
 
 /// `None` unless `host` is an IPv4 address with a netmask or prefix length (MySQL manual, "Specifying Account Names").
 fn is_in_network(ip: IpAddr, host: &str) -> Option<bool> {
-    let (IpAddr::V4(ip), (network, mask)) = (ip, host.split_once('/')?) else { return None };
+    let IpAddr::V4(ip) = ip else { return None };
+    let (network, mask) = host.split_once('/')?;
     let of_length = |n_bits| Ipv4Addr::from_bits(!u32::MAX.unbounded_shr(n_bits));
     let mask = mask.parse().ok().or_else(|| mask.parse().ok().map(of_length))?;
     Some(ip & mask == network.parse::<Ipv4Addr>().ok()? & mask)

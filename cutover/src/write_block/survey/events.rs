@@ -56,7 +56,8 @@ impl Events {
             let found = foreign.iter().filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
             found.copied().collect::<Vec<_>>()
         };
-        let (writing, opaque) = (with(Effect::MayWrite), with(Effect::Unknown));
+        let writing = with(Effect::MayWrite);
+        let opaque = with(Effect::Unknown);
         this.may_write = !(migrated.is_empty() && writing.is_empty() && opaque.is_empty());
         if migration.options.stops_others {
             this.restrictions.extend(writing.iter().map(|it| disable(it, false)));

@@ -99,8 +99,8 @@ impl<'a> BlockOption<'a> {
     }
 
     fn check_fitness(&mut self, site: &Site<'_>) {
-        let (side, Proposal { intruders, orphans, passing, stops_nobody, .. }) =
-            (|| site.source.side(), &self.proposal);
+        let side = || site.source.side();
+        let Proposal { intruders, orphans, passing, stops_nobody, .. } = &self.proposal;
         let mut add = |problem: BlockProblem| self.findings.push(problem.to_finding(Severity::Fatal));
         if site.has_other_primary {
             return add(BlockProblem::Replica { side: side() });
@@ -132,7 +132,8 @@ impl<'a> BlockOption<'a> {
     }
 
     fn check_others(&mut self, site: &Site<'_>) {
-        let (side, Proposal { stopped_others, passing, .. }) = (|| site.source.side(), &self.proposal);
+        let side = || site.source.side();
+        let Proposal { stopped_others, passing, .. } = &self.proposal;
         // A server that is read-only already stops nobody anew.
         let is_new = self.block.kind == BlockKind::Accounts
             || !site.state.is_read_only
@@ -161,7 +162,8 @@ impl<'a> BlockOption<'a> {
     }
 
     fn check_privileges(&mut self, site: &Site<'_>) {
-        let (Site { user, census, .. }, WriteBlock { kind, restrictions, .. }) = (site, &self.block);
+        let Site { user, census, .. } = site;
+        let WriteBlock { kind, restrictions, .. } = &self.block;
         let mut duties: Vec<Duty> = Vec::new();
         let alters = restrictions.iter().any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
         duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));

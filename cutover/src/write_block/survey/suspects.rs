@@ -93,7 +93,8 @@ async fn unexplained_write(
     server: &mut Inspector,
 ) -> Result<Option<String>> {
     let Site { migration, source, census, .. } = site;
-    let (mut cursor, start) = (Cursor::at_end(source, server).await?, Instant::now());
+    let mut cursor = Cursor::at_end(source, server).await?;
+    let start = Instant::now();
     let Some(age) = age_of_last_write(site, server).await? else { return Ok(None) };
     let wait = Duration::from_millis(migration.options.quiet_ms).saturating_sub(age);
     migration.say(format!("a session of the application, or a quiet time, in {}", source.side()));

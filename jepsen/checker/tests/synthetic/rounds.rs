@@ -113,7 +113,9 @@ impl Run {
     }
 
     fn log(&self, table: &str, transactions: &[Vec<Part>]) -> Log {
-        let (mut text, mut stored, mut versions) = (Text::new(), BTreeMap::new(), BTreeMap::new());
+        let mut text = Text::new();
+        let mut stored = BTreeMap::new();
+        let mut versions = BTreeMap::new();
         let mut progress = |stream, low_watermark, above: &[u64]| {
             let mut done = CommittedAbove::new();
             for n in above {

@@ -22,7 +22,8 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
         n_target += 1;
     }
     let mut violations = Vec::new();
-    let (mut n_certain, mut n_open) = (0, 0);
+    let mut n_certain = 0;
+    let mut n_open = 0;
     for operation in history {
         let Asked::Append { source, writer, n } = operation.asked else { continue };
         let row = (source, writer, n);

@@ -40,7 +40,8 @@ pub fn check(expected: &Total, totals: &[Total], sources: &Accounts, target: &Ac
         violations.push(format!("the target's accounts hold {end} at the end, and not {}", expected.money));
     }
     for account in sources.keys().chain(target.keys().filter(|account| !sources.contains_key(account))) {
-        let (source, target) = (sources.get(account), target.get(account));
+        let source = sources.get(account);
+        let target = target.get(account);
         if source != target {
             violations.push(format!("account {account} is {source:?} at its source and {target:?} in the target"));
         }

@@ -46,7 +46,8 @@ pub fn check_soak_effects(happened: &[Happened]) -> Finding {
 pub fn check_backlogs(happened: &[Happened]) -> Option<Finding> {
     let proven = happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_)));
     let sizes: Vec<u64> = proven.filter_map(|fault| fault.n_pending).collect();
-    let (max, n_hit) = (sizes.iter().max()?, sizes.iter().filter(|size| **size > 0).count());
+    let max = sizes.iter().max()?;
+    let n_hit = sizes.iter().filter(|size| **size > 0).count();
     let looked_at = format!("{n_hit} of {} planned backlogs, of up to {max} transactions", sizes.len());
     let n_seen = if 2 * n_hit > sizes.len() { n_hit } else { 0 };
     Some(Finding::new("coverage: faults hit a backlog", n_seen, looked_at, Vec::new()))
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn every_step_of_a_soak_must_take_effect_in_the_end() {
-        let (masked, proven) = (happened(Effect::NotSeen(String::new())), happened(Effect::Proven(String::new())));
+        let masked = happened(Effect::NotSeen(String::new()));
+        let proven = happened(Effect::Proven(String::new()));
         assert!(check_soak_effects(&[masked.clone(), proven.clone()]).passed());
         assert!(!check_soak_effects(&[masked, Happened { step: 1, ..proven }]).passed());
     }

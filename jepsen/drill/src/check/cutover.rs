@@ -123,7 +123,8 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
         _ => None,
     });
     let acknowledged: Vec<_> = acknowledged.collect();
-    let (n_acknowledged, n_changes) = (acknowledged.len(), n_changes(acknowledged));
+    let n_acknowledged = acknowledged.len();
+    let n_changes = n_changes(acknowledged);
     let mut violations =
         Vec::from_iter((n_changes > n_commits).then(|| format!("{BOTH_WRITABLE}: the side changed {n_changes} times")));
     for (name, rows) in tables {
@@ -142,7 +143,9 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
 /// clients, in which each write begins after the previous one has ended.
 fn n_changes(mut writes: Vec<(u64, &Operation)>) -> usize {
     writes.sort_by_key(|(_, it)| it.completed);
-    let (mut n_changes, mut current, mut since) = (0, 0, 0);
+    let mut n_changes = 0;
+    let mut current = 0;
+    let mut since = 0;
     for (side, write) in writes {
         if side != current && write.invoked >= since {
             (n_changes, current, since) = (n_changes + 1, side, write.completed);
@@ -160,7 +163,8 @@ pub fn check_unnoticed(history: &[Operation], client: u64) -> Finding {
         }
         Completion::Ok { .. } | Completion::Differs { .. } => None,
     });
-    let (n_seen, longest_ns) = (own().count(), own().map(|it| it.completed - it.invoked).max().unwrap_or_default());
+    let n_seen = own().count();
+    let longest_ns = own().map(|it| it.completed - it.invoked).max().unwrap_or_default();
     let looked_at = format!("{n_seen} statements, the longest took {} ms", longest_ns / 1_000_000);
     Finding::new(UNNOTICED, n_seen, looked_at, errors.collect())
 }

@@ -9,7 +9,8 @@ const WORDS: [&str; 5] = ["panicked", "stack backtrace", "[FATAL]", "DATA_LOSS",
 
 /// `logs`: the name and the text of each log.
 pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding {
-    let (mut n_logs, mut n_lines) = (0, 0);
+    let mut n_logs = 0;
+    let mut n_lines = 0;
     let mut violations = Vec::new();
     for (name, text) in logs {
         n_logs += 1;

@@ -33,7 +33,8 @@ pub type Samples = BTreeMap<String, Vec<Sample>>;
 pub fn check(samples: &Samples, period: &Range<u64>) -> Finding {
     let window_ms = (period.end - period.start) / N_WINDOWS;
     let window = |n| period.start + n * window_ms..period.start + (n + 1) * window_ms;
-    let (mut lines, mut violations) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut violations = Vec::new();
     for (node, samples) in samples {
         let Some(Sample { pid, .. }) = samples.iter().find(|sample| sample.at_ms >= window(1).start) else { continue };
         let medians: Option<Vec<u64>> = (1..N_WINDOWS).map(|n| median(samples, *pid, &window(n))).collect();

@@ -139,7 +139,9 @@ fn search(calls: &[Call]) -> Search {
     let wanted = wanted(&calls);
     let mut taken = Taken(vec![0; calls.len().div_ceil(64)]);
     let mut seen: BTreeSet<(Taken, Option<u64>)> = BTreeSet::new();
-    let (mut n_taken_certain, mut n_best, mut n_steps) = (0, 0, 0u64);
+    let mut n_taken_certain = 0;
+    let mut n_best = 0;
+    let mut n_steps = 0u64;
     let mut path = vec![Node::new(None, None, &calls, &taken, &wanted)];
     while let Some(node) = path.last_mut() {
         if n_taken_certain == n_certain {
@@ -196,8 +198,10 @@ impl Node {
     /// unique and an old one never comes back.
     fn new(took: Option<usize>, state: Option<u64>, calls: &[Call], taken: &Taken, wanted: &BTreeSet<u64>) -> Self {
         let mut earliest_return = u64::MAX;
-        let (mut certain, mut open) = (Vec::new(), Vec::new());
-        let (mut has_unseen_write, mut has_unseen_swap) = (false, false);
+        let mut certain = Vec::new();
+        let mut open = Vec::new();
+        let mut has_unseen_write = false;
+        let mut has_unseen_swap = false;
         for (at, call) in calls.iter().enumerate() {
             if call.invoked > earliest_return {
                 break;
@@ -363,7 +367,8 @@ mod tests {
             }
         }
         asked.sort_unstable();
-        let (mut state, mut seen) = (None, [None; 5]);
+        let mut state = None;
+        let mut seen = [None; 5];
         let mut history = Vec::new();
         for (value, (_, has_effect, client, is_open, invoked, completed)) in (1u64..).zip(asked) {
             let expect: Option<u64> = seen[client];
@@ -404,11 +409,13 @@ mod tests {
     /// the last change.
     fn simulated(seed: u64, stale: bool) -> Vec<Operation> {
         let mut random = Rng::with_seed(seed);
-        let (mut state, mut before) = (None, None);
+        let mut state = None;
+        let mut before = None;
         let mut history = Vec::new();
         for n in 1..120u64 {
             // operation n takes effect at time 100 n, and overlaps with two others on each side
-            let (invoked, completed) = (100 * n - random.u64(..200).min(100 * n), 100 * n + random.u64(1..=200));
+            let invoked = 100 * n - random.u64(..200).min(100 * n);
+            let completed = 100 * n + random.u64(1..=200);
             match random.u64(..3) {
                 0 => {
                     let seen = if stale && random.u64(..8) == 0 { before } else { state };

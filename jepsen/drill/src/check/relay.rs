@@ -43,7 +43,9 @@ fn is_artificial_rotate(bytes: &[u8]) -> bool {
     const ROTATE: u8 = 4;
     const ARTIFICIAL: u8 = 0x20;
     let Some(header) = bytes.first_chunk::<19>() else { return false };
-    let (event_type, size, flags) = (header[4], &header[9..13], header[17]);
+    let event_type = header[4];
+    let size = &header[9..13];
+    let flags = header[17];
     event_type == ROTATE && flags & ARTIFICIAL != 0 && u32::try_from(bytes.len()).is_ok_and(|n| size == n.to_le_bytes())
 }
 

@@ -53,7 +53,8 @@ pub fn check(history: &[Operation]) -> Finding {
             _ => continue,
         };
         n_seen += 1;
-        let (invoked, completed) = (operation.invoked, operation.completed);
+        let invoked = operation.invoked;
+        let completed = operation.completed;
         answers.entry(key).or_default().push(Answer { invoked, completed, revision, is_write });
     }
     for (key, revision, seen) in &reads {

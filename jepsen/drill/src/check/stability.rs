@@ -41,7 +41,8 @@ pub fn disruptions(before: &BTreeMap<String, Counters>, after: &BTreeMap<String,
 
 /// `None` if the run had no flood.
 pub fn check(happened: &[Happened]) -> Option<Finding> {
-    let (mut n_floods, mut violations) = (0, Vec::new());
+    let mut n_floods = 0;
+    let mut violations = Vec::new();
     for fault in happened {
         let Some(disruptions) = &fault.disruptions else { continue };
         n_floods += 1;

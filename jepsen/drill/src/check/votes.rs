@@ -11,7 +11,8 @@ pub const EMPTY_DISK: &str = "=== an empty disk";
 
 /// `logs`: the name and the text of each process's log. Logs of workers contain no votes.
 pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding {
-    let (mut n_votes, mut n_starts) = (0, 0);
+    let mut n_votes = 0;
+    let mut n_starts = 0;
     let mut violations = Vec::new();
     for (name, text) in logs {
         let mut newest = 0;

@@ -123,7 +123,8 @@ fn unix_seconds(date: &str) -> Option<i64> {
     let month = i64::try_from(MONTHS.iter().position(|name| *name == month)?).ok()? + 1;
     let [day, year, hour, minute, second] = [day, year, hour, minute, second].map(|word| word.parse::<i64>().ok());
     // Counts days since 1970 in years that begin in March, so that a leap day is the last day of its year.
-    let (year, day) = (if month <= 2 { year? - 1 } else { year? }, day?);
+    let year = if month <= 2 { year? - 1 } else { year? };
+    let day = day?;
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let days = 365 * year + year / 4 - year / 100 + year / 400 + day_of_year - 719_468;
     Some(days * 86_400 + hour? * 3600 + minute? * 60 + second?)

@@ -71,7 +71,8 @@ struct Client {
 
 pub(super) fn begin(env: &Environment) -> Result<Flood> {
     let task_yaml = data::task_yaml("flood", "optimistic", *env.target_at.ip(), env.target_at.port());
-    let (mut clients, answers) = (JoinSet::new(), Answers::default());
+    let mut clients = JoinSet::new();
+    let answers = Answers::default();
     let addrs = env.nodes().api_addrs();
     for addr in addrs {
         let master = MasterClient::new(Endpoint::from_shared(format!("http://{addr}"))?.connect_lazy());

@@ -25,7 +25,8 @@ pub(super) struct Storm {
 
 pub(super) fn begin(env: &Arc<Environment>, pause: Duration) -> Storm {
     let stop = Arc::new(AtomicBool::new(false));
-    let (env, stopped) = (Arc::clone(env), Arc::clone(&stop));
+    let env = Arc::clone(env);
+    let stopped = Arc::clone(&stop);
     let task = tokio::spawn(async move {
         let names = env.nodes().master_names();
         let mut moved = Vec::new();

@@ -110,7 +110,8 @@ impl View {
     async fn change(&self, blocks: Vec<Block>, verb: &str) -> Result<()> {
         let mut script = String::new();
         for Block { node, side, peer } in blocks {
-            let (namespace, set) = (self.namespace(&node), side.set());
+            let namespace = self.namespace(&node);
+            let set = side.set();
             script.push_str(&format!("ip netns exec {namespace} nft {verb} element inet dmj {set} '{{ {peer} }}'\n"));
         }
         run(&script).await.map(drop)
@@ -130,7 +131,9 @@ impl View {
     /// # Errors
     /// The test cannot be executed.
     pub async fn can_connect(&self, node: &str, to: SocketAddrV4) -> Result<bool> {
-        let (namespace, ip, port) = (self.namespace(node), to.ip(), to.port());
+        let namespace = self.namespace(node);
+        let ip = to.ip();
+        let port = to.port();
         let script = format!(
             "ip netns exec {namespace} timeout {CONNECT_LIMIT} bash -c 'exec 3<>/dev/tcp/{ip}/{port}' 2>/dev/null && echo yes || echo no"
         );

@@ -49,7 +49,8 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
     let mut faults = profile.faults(n);
     random.shuffle(&mut faults);
     faults.retain(is_possible);
-    let (is_short, is_soak) = (profile == Profile::Smoke, profile == Profile::Soak);
+    let is_short = profile == Profile::Smoke;
+    let is_soak = profile == Profile::Soak;
     Plan {
         version: Plan::VERSION,
         profile: profile.as_str().to_owned(),
@@ -106,7 +107,8 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
                 random.shuffle(&mut faults);
                 for fault in faults.iter().filter(|fault| group_of(fault) == group) {
                     // The longer pauses let validation complete passes.
-                    let (after_ms, hold_ms) = (random.u64(500..=30_000), hold_ms(fault, false, random));
+                    let after_ms = random.u64(500..=30_000);
+                    let hold_ms = hold_ms(fault, false, random);
                     planned_ms += after_ms + hold_ms;
                     let has_backlog = group != Group::Masters && random.u64(..BACKLOG_EVERY) == 0;
                     steps.push(Step {

@@ -26,7 +26,8 @@ fn x(at_ms: u64, end_ms: u64) -> f64 {
 
 fn bands(svg: &mut String, happened: &[Happened], end_ms: u64, height: f64) {
     for (n, fault) in (1..).zip(happened) {
-        let (from, to) = (x(fault.begin_ms, end_ms), x(fault.heal_ms.max(fault.begin_ms + 100), end_ms));
+        let from = x(fault.begin_ms, end_ms);
+        let to = x(fault.heal_ms.max(fault.begin_ms + 100), end_ms);
         let recovered = x(fault.recovered_ms.unwrap_or(end_ms), end_ms);
         let words = escape(&format!("{n}. {} ({})", fault.what, fault.whom));
         let _ = write!(
@@ -113,7 +114,8 @@ pub(super) fn timeline(history: &[Operation], happened: &[Happened], end_ms: u64
     let every = (of_registers.len() - odd).div_ceil(MAX_OPERATIONS.saturating_sub(odd).max(1)).max(1);
     let mut rows: Vec<u64> = Vec::new();
     let mut bars = String::new();
-    let (mut n_drawn, mut n_certain) = (0, 0);
+    let mut n_drawn = 0;
+    let mut n_certain = 0;
     let mut ordered = of_registers.clone();
     ordered.sort_by_key(|operation| operation.invoked);
     for operation in ordered {
@@ -157,7 +159,8 @@ fn bar(operation: &Operation, row: usize, end_ms: u64) -> String {
             format!("<title>{} {}</title>", escape(&format!("{:?}", operation.asked)), escape(error))
         }
     };
-    let (y, width) = (TOP + 2.0 + row as f64 * 9.0, (to - from).max(0.7));
+    let y = TOP + 2.0 + row as f64 * 9.0;
+    let width = (to - from).max(0.7);
     if words.is_empty() {
         format!("<rect class=\"{class}\" x=\"{from:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" height=\"6\"/>")
     } else {

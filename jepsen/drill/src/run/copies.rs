@@ -42,7 +42,8 @@ struct Seen {
 
 /// Starts the clients. When `record` is stopped, the copies finish, and the task is checked and stopped.
 pub(super) fn start(env: &Arc<Environment>, record: &Record, seed: u64) -> JoinHandle<Vec<Finding>> {
-    let (env, record) = (Arc::clone(env), record.clone());
+    let env = Arc::clone(env);
+    let record = record.clone();
     tokio::spawn(async move {
         let of_source = async |k| tokio::join!(keep_copying(&env, &record, k), write(&env, &record, k, seed)).0;
         let seen = futures::future::join_all((1..=N_SOURCES).map(of_source)).await;

@@ -61,7 +61,8 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
 
 /// Starts `dmctl cutover TASK` or `dmctl rollback TASK` beside the caller. If it hangs, the error says what the cutover waits for.
 pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Output>> {
-    let (dmctl, args) = (env.dmctl(), args.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let dmctl = env.dmctl();
+    let args = args.iter().map(ToString::to_string).collect::<Vec<_>>();
     tokio::spawn(async move {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         let error = match dmctl.run(&args).await {
@@ -110,7 +111,8 @@ async fn attempt(
     }
     let is_equal = end == End::Committed && super::compare(env).await?.is_equal();
     if end == End::Committed {
-        let (command, fault) = (start(env, &DISCARD), plan.cutover_faults.last());
+        let command = start(env, &DISCARD);
+        let fault = plan.cutover_faults.last();
         let was_hit = strike(env, fault, &command, ReadOnly::Off, random).await?;
         let output = command.await??;
         ensure!(output.code == Some(0), "the rollback has failed: {}", output.stderr);

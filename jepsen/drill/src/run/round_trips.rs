@@ -104,7 +104,8 @@ async fn travel(
     join_all(writers).await;
     findings.push(cutover::check_round_trips(&plan.round_trips, &moves));
 
-    let (mut history, n_commits) = (record.operations(), cutover::n_commits(&moves));
+    let mut history = record.operations();
+    let n_commits = cutover::n_commits(&moves);
     findings.extend(plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)));
     let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
         Ok(cutover::check_writes(&history, n_commits, &tables(current).await?).passed().then_some(()))
@@ -131,7 +132,9 @@ impl Journey<'_> {
 
     /// Tries one cutover, or one rollback by `method`. Returns whether the fault has hit it.
     async fn change_sides(&mut self, method: Method, strike: Option<&Strike>) -> Result<bool> {
-        let (env, from, say) = (self.env, self.side(), self.say);
+        let env = self.env;
+        let from = self.side();
+        let say = self.say;
         if self.plan.has_proxies {
             proxies::await_forwarding(env).await?;
         }
@@ -207,7 +210,9 @@ async fn cut_over(
     };
     let mut reader = connect(held.clone()).await?;
     reader.query_drop("BEGIN; SELECT 1 FROM shop.orders LIMIT 1").await?;
-    let (command, mut observer, mut was_hit) = (start(env, &args), connect(held).await?, false);
+    let command = start(env, &args);
+    let mut observer = connect(held).await?;
+    let mut was_hit = false;
     while !command.is_finished() && !has_come(env, *moment, &mut observer).await? {
         tokio::time::sleep(wait::PAUSE).await;
     }

@@ -47,7 +47,8 @@ async fn build(env: &Environment) -> Result<(Conn, u64)> {
 /// Returns the number of transfers that source `k` has ever committed.
 async fn burst(env: &Environment, k: u64) -> Result<u64> {
     let mut source = connect(env.source_opts(k)?).await?;
-    let (first, half) = (data::account(k, 0), N_ACCOUNTS / 2);
+    let first = data::account(k, 0);
+    let half = N_ACCOUNTS / 2;
     // Each UPDATE is a transaction. Error 1213 is a deadlock with the bank's client.
     let sql = format!(
         "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1213 BEGIN END; FOR i IN 1..{N_TRANSACTIONS} DO \

@@ -39,7 +39,8 @@ impl Acks {
 pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)> {
     let clients = register::clients(addrs)?;
     let acks = Acks::default();
-    let (record, shared) = (record.clone(), acks.clone());
+    let record = record.clone();
+    let shared = acks.clone();
     let task = tokio::spawn(async move {
         let mut pace = tokio::time::interval(record.pace(PACE));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -48,7 +49,9 @@ pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)
             if record.is_stopped() {
                 return;
             }
-            let (mut client, record, shared) = (client.clone(), record.clone(), shared.clone());
+            let mut client = client.clone();
+            let record = record.clone();
+            let shared = shared.clone();
             tokio::spawn(async move {
                 let key = format!("probe/{}", n % 8);
                 let request = PutRequest { key, value: n.to_string(), client: String::new(), seq: 0 };

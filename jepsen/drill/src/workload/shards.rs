@@ -78,7 +78,8 @@ impl Client {
 
     /// The row that follows shows in the target that the shard has passed its ALTER.
     async fn alter(&mut self, at: usize) -> Result<()> {
-        let (opts, name) = (self.env.source_opts(self.shards[at].k)?, self.shards[at].name());
+        let opts = self.env.source_opts(self.shards[at].k)?;
+        let name = self.shards[at].name();
         let sql = format!("ALTER TABLE {name} {}", self.alters.clause(self.n_done[at]));
         let table_def = || async {
             let mut conn = environment::connect(opts.clone()).await?;
@@ -118,7 +119,8 @@ impl Client {
     }
 
     fn change(&mut self, at: usize) -> String {
-        let (name, id) = (self.shards[at].name(), self.shards[at].first_id + self.random.u64(1..=N_IDS));
+        let name = self.shards[at].name();
+        let id = self.shards[at].first_id + self.random.u64(1..=N_IDS);
         let values: String = self
             .alters
             .columns(self.n_done[at])

@@ -86,7 +86,9 @@ impl Writer {
     async fn try_both(&mut self) {
         for (side, (opts, conn)) in (0..).zip(&mut self.sides) {
             self.n += 1;
-            let (writer, n, invoked) = (self.id, self.n, self.record.now());
+            let writer = self.id;
+            let n = self.n;
+            let invoked = self.record.now();
             let sql = format!(
                 "INSERT INTO shop.orders (side, writer, n) \
                  SELECT {side}, @writer, {n} FROM DUAL WHERE (@@server_id = {TARGET_SERVER_ID}) = {side}"

@@ -100,7 +100,8 @@ impl Writer {
         while !self.record.is_stopped() {
             pace.tick().await;
             n += 1;
-            let (k, token) = (self.k, self.random.u64(..N_TOKENS));
+            let k = self.k;
+            let token = self.random.u64(..N_TOKENS);
             let sql = format!(
                 "BEGIN; UPDATE bank_{k}.tokens SET v = v + 1 WHERE id = {token}; UPDATE bank_{k}.ticks SET n = {n}; COMMIT"
             );

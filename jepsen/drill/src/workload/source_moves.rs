@@ -24,7 +24,8 @@ const START_PACE: Duration = Duration::from_secs(1);
 
 /// Moves the sources in turn until the record is stopped. Returns the number of moves.
 pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHandle<u64> {
-    let (env, record) = (Arc::clone(env), record.clone());
+    let env = Arc::clone(env);
+    let record = record.clone();
     tokio::spawn(async move {
         let mut n_moved = 0;
         for k in (1..=N_SOURCES).cycle() {

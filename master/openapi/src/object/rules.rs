@@ -28,7 +28,8 @@ pub(super) fn of_object(task: &Value, source: &Value) -> Result<SourceRules, Err
     for rule in items(&task["table_migrate_rule"]).iter().filter(|rule| rule["source"]["source_name"] == *source) {
         by_patterns.entry((text(&rule["source"]["schema"]), text(&rule["source"]["table"]))).or_default().push(rule);
     }
-    let (mut routes, mut filters) = (Vec::new(), Vec::new());
+    let mut routes = Vec::new();
+    let mut filters = Vec::new();
     for (patterns, rules) in &by_patterns {
         routes.extend(rules.iter().filter_map(|rule| route(*patterns, &rule["target"])));
         filters.extend(filter(*patterns, rules, &task["binlog_filter_rule"])?);
@@ -39,7 +40,8 @@ pub(super) fn of_object(task: &Value, source: &Value) -> Result<SourceRules, Err
 
 /// The `table_migrate_rule` entries of an instance. The filters that they name are added to `filters`.
 pub(super) fn of_instance(instance: &Instance, filters: &mut Map<String, Value>) -> Vec<Value> {
-    let (source, list) = (instance.source_id.as_str(), &instance.block_allow_list);
+    let source = instance.source_id.as_str();
+    let list = &instance.block_allow_list;
     let mut rules: BTreeMap<Patterns<'_>, Value> = BTreeMap::new();
     for route in &instance.routes {
         rules.entry((&route.schema_pattern, &route.table_pattern)).or_default()["target"] =
@@ -100,7 +102,8 @@ fn allow_list(patterns: &BTreeSet<Patterns<'_>>) -> block_allow::Rule {
 }
 
 fn route((schema, table): Patterns<'_>, target: &Value) -> Option<route::Rule> {
-    let (target_schema, target_table) = (text(&target["schema"]), text(&target["table"]));
+    let target_schema = text(&target["schema"]);
+    let target_table = text(&target["table"]);
     (!target_schema.is_empty() || !target_table.is_empty()).then(|| route::Rule {
         schema_pattern: schema.into(),
         table_pattern: table.into(),

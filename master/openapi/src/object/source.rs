@@ -64,7 +64,8 @@ pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
     }
     object["relay_config"] = relay;
     let object = unmask(object, &shown)?;
-    let (mut keys, mut changed) = (keys_of_file(file, &stored)?, keys_of_object(&object)?);
+    let mut keys = keys_of_file(file, &stored)?;
+    let mut changed = keys_of_object(&object)?;
     changed["from"]["session"] = keys["from"]["session"].clone();
     if object["security"].is_object() {
         for key in ["ssl-verify-identity", "ssl-skip-verify"] {
@@ -93,7 +94,9 @@ pub(crate) fn flavor_name(flavor: Flavor) -> &'static str {
 }
 
 fn keys_of_object(object: &Value) -> Result<Value, Error> {
-    let (purge, relay, replica) = (&object["purge"], &object["relay_config"], &object["read_replica"]);
+    let purge = &object["purge"];
+    let relay = &object["relay_config"];
+    let replica = &object["read_replica"];
     if text(&relay["relay_dir"]).contains(MASK) {
         return Err(Error::MaskedSecret);
     }

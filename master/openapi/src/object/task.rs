@@ -82,8 +82,8 @@ pub fn require_complete(object: &Value) -> Result<(), Error> {
 pub fn to_file(object: &Value) -> Result<String, Error> {
     require_complete(object)?;
     check_rules(object)?;
-    let (full, incremental) =
-        (&object["source_config"]["full_migrate_conf"], &object["source_config"]["incr_migrate_conf"]);
+    let full = &object["source_config"]["full_migrate_conf"];
+    let incremental = &object["source_config"]["incr_migrate_conf"];
     // Clients must send `on_duplicate`, so `replace` is no consent to lose rows when shards collide.
     let on_duplicate = full.get("on_duplicate_logical").or(object.get("on_duplicate").filter(|it| *it != "replace"));
     let mut file = json!({
@@ -127,7 +127,8 @@ pub fn sources(object: &Value) -> BTreeSet<&str> {
 }
 
 fn check_rules(object: &Value) -> Result<(), Error> {
-    let (sources, mut filter_bytes) = (sources(object), 0);
+    let sources = sources(object);
+    let mut filter_bytes = 0;
     if sources.len() != items(&object["source_config"]["source_conf"]).len() {
         return Err(Error::Invalid("source_conf names a source twice".into()));
     }

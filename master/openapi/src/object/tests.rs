@@ -106,7 +106,8 @@ fn settings_without_a_field_are_never_dropped() {
 #[test]
 fn any_password_survives_the_file_and_is_redacted_in_it() {
     for odd in ["", "\"\\'", "\nname: x", " # password: y", "\0\u{85}\u{2028}🔑"] {
-        let (mut object, password) = (task_object(&[]), format!("007{odd}007"));
+        let mut object = task_object(&[]);
+        let password = format!("007{odd}007");
         object["target_config"]["password"] = json!(password);
         assert_eq!(config(&object).target.password, Some(password));
         assert!(!redact::secrets(&task::to_file(&object).unwrap()).contains("007"), "{odd:?}");

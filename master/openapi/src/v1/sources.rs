@@ -37,7 +37,8 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn get(call: &Call<'_>) -> Outcome {
-    let (sources, name) = (list(call).await?, call.parameter(NAME));
+    let sources = list(call).await?;
+    let name = call.parameter(NAME);
     items(&sources).iter().find(|source| source["source_name"] == name).cloned().ok_or(Failure::NotFound)
 }
 
@@ -60,7 +61,8 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
         result => return result.map(|_| Value::Null),
     }
     for task in items(&with_status(call).await?["task_name_list"]) {
-        let (op, name) = (pb::TaskOp::Delete.into(), text(task).to_owned());
+        let op = pb::TaskOp::Delete.into();
+        let name = text(task).to_owned();
         let stop = pb::OperateTaskRequest { op, name, sources: sources.clone(), force: true, ..Default::default() };
         on_all_sources(call.run(stop).await?.sources)?;
     }
@@ -83,7 +85,8 @@ pub(super) async fn transfer(call: &Call<'_>) -> Outcome {
 pub(super) async fn enable_relay(call: &Call<'_>) -> Outcome {
     let [relay_binlog_name, relay_binlog_gtid, relay_dir] =
         ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
-    let (op, source) = (pb::RelayOpV2::StartRelayV2.into(), call.parameter(NAME));
+    let op = pb::RelayOpV2::StartRelayV2.into();
+    let source = call.parameter(NAME);
     let request =
         pb::OperateRelayRequest { op, source, worker: Vec::new(), relay_binlog_name, relay_binlog_gtid, relay_dir };
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)

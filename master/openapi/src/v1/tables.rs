@@ -22,7 +22,8 @@ pub(super) async fn names(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn get(call: &Call<'_>) -> Outcome {
     let sql = operate(call, SchemaOp::GetSchema).await?;
-    let (schema, table) = (call.parameter("schema-name"), call.parameter("table-name"));
+    let schema = call.parameter("schema-name");
+    let table = call.parameter("table-name");
     Ok(json!({"schema_name": schema, "table_name": table, "schema_create_sql": sql}))
 }
 

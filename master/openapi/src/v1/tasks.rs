@@ -56,7 +56,8 @@ pub(super) async fn status(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
-    let (force, keep_meta) = (call.flag("force"), call.flag("keep_meta"));
+    let force = call.flag("force");
+    let keep_meta = call.flag("keep_meta");
     call.object(pb::DeleteTaskRequest { task: call.parameter(NAME), force, keep_meta }).await
 }
 
@@ -75,7 +76,8 @@ pub(super) async fn start(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn stop(call: &Call<'_>) -> Outcome {
     duration(call, "timeout_duration")?;
-    let (op, name) = (pb::TaskOp::Pause.into(), call.parameter(NAME));
+    let op = pb::TaskOp::Pause.into();
+    let name = call.parameter(NAME);
     let response = call.run(pb::OperateTaskRequest { op, name, sources: call.sources(), ..Default::default() }).await?;
     on_all_sources(response.sources).map(|_| Value::Null)
 }

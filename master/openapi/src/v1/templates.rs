@@ -22,17 +22,20 @@ pub(super) async fn get(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
-    let (op, name) = (ObjectOp::DeleteObject.into(), call.parameter("task-name"));
+    let op = ObjectOp::DeleteObject.into();
+    let name = call.parameter("task-name");
     call.object(pb::OperateTemplateRequest { op, name, ..Default::default() }).await
 }
 
 pub(super) async fn import(call: &Call<'_>) -> Outcome {
-    let (op, overwrite) = (ObjectOp::ImportObjects.into(), call.body["overwrite"] == true);
+    let op = ObjectOp::ImportObjects.into();
+    let overwrite = call.body["overwrite"] == true;
     call.object(pb::OperateTemplateRequest { op, overwrite, ..Default::default() }).await
 }
 
 async fn put(call: &Call<'_>, op: ObjectOp) -> Outcome {
-    let (name, object) = (text(&call.body["name"]).to_owned(), call.body.to_string());
+    let name = text(&call.body["name"]).to_owned();
+    let object = call.body.to_string();
     call.run(pb::OperateTemplateRequest { op: op.into(), name, object, overwrite: false }).await?;
     Ok(mask(call.body.clone()))
 }

@@ -21,7 +21,8 @@ impl Gate {
         if request.metadata().contains_key("origin") {
             return Err(Denial::CrossSite);
         }
-        let (state, cluster_token) = (self.applied.state(), token::of_cluster().map(Digest::of));
+        let state = self.applied.state();
+        let cluster_token = token::of_cluster().map(Digest::of);
         let policy = Policy { rules: state.access_rules(), admin_token: None, cluster_token, has_tls: self.has_tls };
         let identity = token::of_request(request.metadata())
             .and_then(|token| policy.identify(token))

@@ -150,7 +150,8 @@ fn requests(
     stop: CancellationToken,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     futures::stream::unfold(messages, move |mut messages| {
-        let (peers, stop) = (Arc::clone(&peers), stop.clone());
+        let peers = Arc::clone(&peers);
+        let stop = stop.clone();
         async move {
             let message = stop.run_until_cancelled(messages.next()).await??;
             let request = message

@@ -86,7 +86,8 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
 
     let peers = Arc::new(Peers::new(identity.clone(), me, log.clone(), options.tls.clone()));
     let machine = Machine::new(Arc::new(snapshots));
-    let (applied, hashes) = (machine.applied(), machine.hashes());
+    let applied = machine.applied();
+    let hashes = machine.hashes();
     let config = options::config(options.profile, options.snapshots, &identity.cluster_id)?;
     let factory = Factory { peers: Arc::clone(&peers) };
     let raft = Raft::new(identity.node_id, Arc::new(config), factory, log, machine)

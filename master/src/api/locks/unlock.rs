@@ -37,7 +37,8 @@ pub(crate) async fn unlock(
 }
 
 async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
-    let (state, client) = (leading.read().await?, client_seq(&request.request_id));
+    let state = leading.read().await?;
+    let client = client_seq(&request.request_id);
     if let Some(Reply::Unlocked(done)) = client.as_ref().and_then(|client| state.reply_to(client)) {
         // The former leader may not have resumed the owner, and the lock that named it may be gone.
         let task = state.tasks().find(|task| request.id.starts_with(&format!("{}-`", task.name)));
@@ -79,7 +80,8 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
 /// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not overruled.
 /// If the `owner` is not known, every source of the task is resumed.
 async fn resume(leading: &LeaderState, task: &TaskName, owner: Option<&SourceId>) -> Result<(), Error> {
-    let (state, desired_stage) = (leading.cluster.local(), DesiredStage::Running);
+    let state = leading.cluster.local();
+    let desired_stage = DesiredStage::Running;
     let sources: Vec<SourceId> = state
         .subtasks_of_task(task)
         .filter(|subtask| subtask.desired_stage == desired_stage && owner.is_none_or(|id| *id == subtask.id.source))

@@ -52,7 +52,8 @@ pub(crate) async fn enable(
     request: pb::EnableSourceRequest,
 ) -> ObjectsResult {
     let state = leading.read().await?;
-    let (stored, enable) = (find(&state, &request.source)?, !request.disable);
+    let stored = find(&state, &request.source)?;
+    let enable = !request.disable;
     if !enable {
         operate_subtasks(context, leading, &stored.id, TaskOp::Pause).await?;
     }

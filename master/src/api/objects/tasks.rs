@@ -53,11 +53,14 @@ pub(crate) async fn targets(
     request: pb::ListMigrateTargetsRequest,
 ) -> ObjectsResult {
     let state = leading.read().await?;
-    let (task, source) = (lifecycle::find(&state, &request.task)?, sources::find(&state, &request.source)?);
+    let task = lifecycle::find(&state, &request.task)?;
+    let source = sources::find(&state, &request.source)?;
     let subtask = config_of(context, &state, &SubtaskId::new(task.name.clone(), source.id.clone()))?;
     let regex = |text: &str| Regex::new(text).map_err(|error| Invalid(error.to_string()));
-    let (schemas, names) = (regex(&request.schema_pattern)?, regex(&request.table_pattern)?);
-    let (tables, router) = (tables::replicated(&subtask).await?, subtask.rules()?.router);
+    let schemas = regex(&request.schema_pattern)?;
+    let names = regex(&request.table_pattern)?;
+    let tables = tables::replicated(&subtask).await?;
+    let router = subtask.rules()?.router;
     let describe = |from: &TableName| {
         let to = router.route_table(from, &request.source)?.table;
         Ok(

@@ -20,7 +20,8 @@ const PREFIX: &str = "dm/template/";
 const MAX_BYTES: usize = 8 << 20;
 
 pub(crate) async fn operate(_: &Context, leading: &LeaderState, request: pb::OperateTemplateRequest) -> ObjectsResult {
-    let (state, name) = (leading.read().await?, &request.name);
+    let state = leading.read().await?;
+    let name = &request.name;
     let given = |stored: &Value| object::unmask(object::parse("Task", request.object.as_bytes())?, stored);
     match request.op() {
         op @ ObjectOp::CreateObject => store(leading, op, name, &given(&Value::Null)?).await?,
@@ -49,7 +50,8 @@ pub(super) fn all(state: &State) -> Result<Vec<Value>, Error> {
 }
 
 async fn import(leading: &LeaderState, state: State, op: ObjectOp) -> Result<Value, Error> {
-    let (mut stored, mut failed) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut failed = Vec::new();
     for task in blocking(move || super::find(&state, ObjectKind::TaskObject, "")).await? {
         let name = task["name"].as_str().unwrap_or_default();
         match store(leading, op, name, &task).await {
@@ -65,7 +67,9 @@ async fn store(leading: &LeaderState, op: ObjectOp, name: &str, template: &Value
     if template["name"] != name {
         return Err(Invalid("the object has another name than the request".into()).into());
     }
-    let (state, key, value) = (leading.cluster.local(), key(name), template.to_string().into_bytes());
+    let state = leading.cluster.local();
+    let key = key(name);
+    let value = template.to_string().into_bytes();
     let expect = state.meta(&key).map(|stored| stored.value.clone());
     if expect.is_some() && op == ObjectOp::CreateObject {
         return Err(TemplateExists { name: name.to_owned() }.into());

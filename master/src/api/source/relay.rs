@@ -91,7 +91,8 @@ pub(crate) async fn purge(
     leading: &LeaderState,
     request: pb::PurgeWorkerRelayRequest,
 ) -> Result<PerSource, ApiError> {
-    let (state, mut outcomes) = (leading.read().await?, Vec::new());
+    let state = leading.read().await?;
+    let mut outcomes = Vec::new();
     for Source { id, .. } in enabled(&state, &request.sources)? {
         let request = pb::PurgeWorkerRelayRequest { sources: vec![id.to_string()], ..request.clone() };
         let result = match ask_worker(context, &state, id, request).await {
@@ -118,7 +119,8 @@ async fn ask_worker(
 
 /// Proposes the command, and waits until the worker has carried it out or reports an error.
 async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiError> {
-    let (source_id, is_enabled) = (command.source.clone(), SourceConfig::enables_relay(command.config.as_str()));
+    let source_id = command.source.clone();
+    let is_enabled = SourceConfig::enables_relay(command.config.as_str());
     let revision = leading.propose(Command::SetRelay(command)).await?.revision;
     admission::release_slot();
     let mut heartbeats = leading.statuses.version();

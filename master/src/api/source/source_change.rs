@@ -48,7 +48,8 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
         let _closed = conn.disconnect().await;
         Ok(positions?)
     };
-    let (positions, task) = (in_target(old, Box::pin(read)).await?, &new.id.task);
+    let positions = in_target(old, Box::pin(read)).await?;
+    let task = &new.id.task;
     let compare = async {
         let source = Connector::new(&new.from, Purpose::Check);
         let mut conn = source.connect().await?;
@@ -68,7 +69,8 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
                     }
                 }
                 Requirement::IsServer(expected) if expected != found.server_uuid => {
-                    let (expected, found) = (expected.to_owned(), found.server_uuid);
+                    let expected = expected.to_owned();
+                    let found = found.server_uuid;
                     return Err(Error::OtherServer { task: task.clone(), expected, found });
                 }
                 Requirement::IsServer(_) | Requirement::Nothing => {}

@@ -37,7 +37,8 @@ pub(crate) async fn list(
     let answers =
         join_all(workers.iter().map(|worker| fetch(context, worker, to_worker(&state, &worker.name, request.clone()))))
             .await;
-    let (mut tables, mut errors) = (Vec::new(), Vec::new());
+    let mut tables = Vec::new();
+    let mut errors = Vec::new();
     for (worker, answer) in workers.iter().zip(answers) {
         match answer {
             Ok(more) => tables.extend(more),

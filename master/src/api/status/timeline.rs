@@ -53,7 +53,8 @@ fn event(event: &Event) -> pb::TimelineEvent {
 }
 
 fn series(state: &State, task: &TaskName, since_ms: i64) -> Vec<pb::LagSeries> {
-    let (mut series, mut indexes) = (Vec::new(), BTreeMap::new());
+    let mut series = Vec::new();
+    let mut indexes = BTreeMap::new();
     for subtask in state.subtasks_of_task(task) {
         indexes.insert(SeriesId::new(&subtask.id, subtask.created), series.len());
         series.push(pb::LagSeries { source: subtask.id.source.to_string(), samples: Vec::new() });

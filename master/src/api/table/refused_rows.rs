@@ -39,7 +39,8 @@ pub(crate) async fn show(
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
     let answers = join_all(ids.iter().map(|id| fetch(context, &state, id))).await;
-    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
     for (id, answer) in ids.iter().zip(answers) {
         match answer {
             Ok(more) => rows.extend(more),

@@ -81,7 +81,8 @@ pub(super) async fn plans(
     let unequal = plan::unequal_shards(&tracked);
     let mut plans = Vec::new();
     for (idx, (stored, mut situation)) in found {
-        let (subtask, (source, target)) = (&subtasks[idx], &seen[idx]);
+        let subtask = &subtasks[idx];
+        let (source, target) = &seen[idx];
         let table_defs =
             source.tables.iter().filter_map(|table| Some((table.name.clone(), table.table_def.clone().ok()?)));
         situation.unequal.clone_from(&unequal);

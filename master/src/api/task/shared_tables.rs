@@ -143,7 +143,9 @@ pub(crate) fn target_of(subtask: &SubtaskConfig, table: &TableName) -> Result<Ta
 
 /// Where the tasks other than `own` can write.
 async fn destinations(context: &Context, state: &State, own: &TaskName) -> Result<Vec<Arc<Destination>>, Error> {
-    let (context, state, own) = (context.clone(), state.clone(), own.clone());
+    let context = context.clone();
+    let state = state.clone();
+    let own = own.clone();
     let compile = move || context.destinations.of_other_tasks(&state, &own, |id| config_of(&context, &state, id));
     spawn_blocking(compile).await.map_err(|error| Error::Fatal { reason: error.to_string() })
 }
@@ -155,7 +157,8 @@ async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName
         // Before the first start there are no meta tables.
         followed => &followed.unwrap_or_default() | &tables::replicated(subtask).await?,
     };
-    let (router, mut routes) = (subtask.rules()?.router, BTreeMap::new());
+    let router = subtask.rules()?.router;
+    let mut routes = BTreeMap::new();
     for name in names {
         let routed = router.route_table(&name, subtask.id.source.as_str()).map_err(dm_config::Error::from)?;
         routes.insert(name, routed.table);
@@ -165,7 +168,8 @@ async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName
 
 async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &SubtaskConfig) -> bool {
     let compare = async {
-        let (ours, theirs) = (Inspector::connect(&own.target).await?, Inspector::connect(&other.target).await?);
+        let ours = Inspector::connect(&own.target).await?;
+        let theirs = Inspector::connect(&other.target).await?;
         let [a, b] = [ours.facts(), theirs.facts()];
         let is_same = a.identity() == b.identity();
         if is_same || !(a.is_tidb && b.is_tidb) {

@@ -340,7 +340,8 @@ fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, V
     if named.is_empty() {
         return (task.instances.iter().map(|instance| instance.source_id.clone()).collect(), Vec::new());
     }
-    let (mut wanted, mut unknown) = (BTreeSet::new(), Vec::new());
+    let mut wanted = BTreeSet::new();
+    let mut unknown = Vec::new();
     for name in named {
         match SourceId::parse(name.clone()) {
             Ok(id) if task.instance(&id).is_some() => drop(wanted.insert(id)),
@@ -408,7 +409,8 @@ mod tests {
 
     #[test]
     fn what_exists_is_left_alone_unless_all_of_it_exists_or_meta_shall_go() {
-        let (state, task) = (state(), TaskName::parse("t").unwrap());
+        let state = state();
+        let task = TaskName::parse("t").unwrap();
         let both = BTreeSet::from([source("a"), source("b")]);
         let new = new_subtasks(&state, &task, &both, false).unwrap();
         assert_eq!(new, [SubtaskId::new(task.clone(), source("b"))]);

@@ -28,7 +28,8 @@ pub(crate) async fn set(
     let state = leading.read().await?;
     let task = lifecycle::find(&state, &request.task)?;
     let edit = |text: &str| edit_file(text, |throttle| apply(throttle, &request.settings));
-    let (mut files, mut groups) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut groups = Vec::new();
     for (text, sources) in sources_by_file(&state, task, &request.sources)? {
         let (text, throttle) = edit(text)?;
         groups.push(describe(&sources, &throttle));
@@ -47,7 +48,8 @@ pub(crate) async fn set(
 
 /// The command for an update that changes the `throttle` section and nothing else. `new` is parsed from `text`.
 pub(super) fn of_update(state: &State, task: &Task, new: &TaskConfig, text: &str) -> Option<Command> {
-    let (mut sources, mut is_changed) = (Vec::new(), false);
+    let mut sources = Vec::new();
+    let mut is_changed = false;
     for (file, more) in sources_by_file(state, task, &[]).ok()? {
         let (mut old, _) = TaskConfig::parse(file).ok()?;
         is_changed |= std::mem::replace(&mut old.throttle, new.throttle.clone()) != new.throttle;

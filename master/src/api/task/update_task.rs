@@ -55,7 +55,8 @@ pub(crate) async fn update(
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
     let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
-    let (plain, with_tables) = (client_seq(&request.request_id), client_seq_of_part(&request.request_id, WITH_TABLES));
+    let plain = client_seq(&request.request_id);
+    let with_tables = client_seq_of_part(&request.request_id, WITH_TABLES);
     for (client, note) in [(&plain, ""), (&with_tables, TABLES_UNKNOWN)] {
         if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
             let msg = format!("{note} {}", not_running(leading, &ids, Revision::default()).await);
@@ -120,7 +121,8 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
     let mut added = Added::new();
     for (old, new) in pairs {
         if old.block_allow_list != new.block_allow_list {
-            let (mut tables, before) = (tables::replicated(new).await?, old.rules()?.block_allow);
+            let mut tables = tables::replicated(new).await?;
+            let before = old.rules()?.block_allow;
             tables.retain(|table| !before.allows_table(table));
             added.extend((!tables.is_empty()).then(|| (new.id.source.clone(), tables)));
         }
@@ -336,11 +338,14 @@ fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
 /// The lines of two texts that differ, with `-` and `+`: everything between their common beginning and their common
 /// end.
 fn difference(old: &str, new: &str) -> Vec<String> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<&str> = old.lines().collect();
+    let new: Vec<&str> = new.lines().collect();
     let begin = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[begin..], &new[begin..]);
+    let old = &old[begin..];
+    let new = &new[begin..];
     let end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[..old.len() - end], &new[..new.len() - end]);
+    let old = &old[..old.len() - end];
+    let new = &new[..new.len() - end];
     let gone = old.iter().map(|line| format!("- {line}"));
     gone.chain(new.iter().map(|line| format!("+ {line}"))).collect()
 }

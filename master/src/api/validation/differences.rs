@@ -40,7 +40,8 @@ pub(crate) async fn show(
         let mut selection = Selection { states: Some(&states), ..Selection::default() };
         while let Some(page) = records.next_page(&mut selection).await? {
             for it in &page {
-                let (src_data, dst_data) = (row_text(&it.difference.source_row), row_text(&it.difference.target_row));
+                let src_data = row_text(&it.difference.source_row);
+                let dst_data = row_text(&it.difference.target_row);
                 let row = std::cmp::max_by_key(&it.difference.source_row, &it.difference.target_row, |row| row.len());
                 let data_columns = row.iter().map(|cell| cell.column.clone()).collect();
                 listing.push(pb::ValidationError {
@@ -115,7 +116,8 @@ pub(crate) async fn repair(
     let state = leading.read().await?;
     for records in &mut all {
         records.check_replicates()?;
-        let (shared, mut selection) = (Box::pin(SharedTables::of(context, &state, &records.config)).await?, open);
+        let shared = Box::pin(SharedTables::of(context, &state, &records.config)).await?;
+        let mut selection = open;
         while !shared.is_empty()
             && let Some(page) = records.next_page(&mut selection).await?
         {
@@ -124,9 +126,12 @@ pub(crate) async fn repair(
         }
     }
     let mut targets = BTreeSet::new();
-    let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
+    let mut listing = Listing::<pb::RowRepair>::default();
+    let mut table_copies = Vec::new();
     for records in &mut all {
-        let (source, mut needs_copy, mut selection) = (records.config.id.source.clone(), BTreeSet::new(), open);
+        let source = records.config.id.source.clone();
+        let mut needs_copy = BTreeSet::new();
+        let mut selection = open;
         for table in records.tables().await? {
             if let TableState::Different(reason) = table.state {
                 table_copies.push(pb::SuggestedCopy {

@@ -32,7 +32,8 @@ pub(crate) async fn create(
     request: pb::ValidationReportRequest,
 ) -> Result<pb::ValidationReportResponse, ApiError> {
     let mut report = pb::ValidationReportResponse::default();
-    let (mut listing, mut verdict) = (Listing::<pb::ValidationError>::default(), Verdict::Valid);
+    let mut listing = Listing::<pb::ValidationError>::default();
+    let mut verdict = Verdict::Valid;
     let mut is_stale = false;
     for mut records in Records::of_task(context, leading, &request.task_name, &[]).await? {
         if let Some(reason) = records.to_message().stale_reason() {
@@ -60,7 +61,8 @@ async fn add_subtask(
 ) -> Result<Verdict, ApiError> {
     let tables = records.tables().await?;
     let mut counts = BTreeMap::<TableName, DifferenceCounts>::new();
-    let (mut selection, mut n_accepted) = (Selection::default(), 0);
+    let mut selection = Selection::default();
+    let mut n_accepted = 0;
     while let Some(page) = records.next_page(&mut selection).await? {
         for it in page {
             listing.push(describe(&records.config.id.source, &it));
@@ -70,7 +72,8 @@ async fn add_subtask(
     }
     let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } = records.to_message();
     report.caveats.extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
-    let (from, target) = (&records.config.from, &records.config.target);
+    let from = &records.config.from;
+    let target = &records.config.target;
     let address = from.address();
     report.target = target.address();
     let scans = tables.iter().filter(|it| it.compared_at.is_some());

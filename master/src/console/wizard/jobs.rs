@@ -37,7 +37,8 @@ pub(super) async fn run(visit: &Visit, job: Job, wizard: &mut Wizard) {
 }
 
 async fn connect(context: &Context, wizard: &mut Wizard) {
-    let (draft, mut catalog) = (&mut wizard.draft, Catalog::new());
+    let draft = &mut wizard.draft;
+    let mut catalog = Catalog::new();
     for (idx, server) in log_in_all(context, draft).await.into_iter().enumerate() {
         let result = match server {
             Ok(mut source) if idx < draft.sources.len() => {
@@ -108,7 +109,8 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
 
 /// The wizard never replaces a task or a source.
 fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
-    let (migration, state) = (draft.migration()?, context.cluster.local());
+    let migration = draft.migration()?;
+    let state = context.cluster.local();
     if state.tasks().any(|task| task.name.as_str() == migration.name) {
         return Err(refusal(NAME_IN_USE, format!("task `{}` exists already", migration.name)));
     }

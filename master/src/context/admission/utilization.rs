@@ -24,10 +24,12 @@ struct Sample {
 /// Observes `runtime` for [`INTERVAL`], and returns whether its threads were busy for less than half of their time.
 /// A thread that waits for a processor counts as busy.
 pub(super) async fn is_low(runtime: &Handle) -> bool {
-    let (began, before) = (Instant::now(), sample(runtime));
+    let began = Instant::now();
+    let before = sample(runtime);
     sleep(INTERVAL).await;
     let elapsed = began.elapsed();
-    let (mut busy, mut capacity) = (Duration::ZERO, Duration::ZERO);
+    let mut busy = Duration::ZERO;
+    let mut capacity = Duration::ZERO;
     for (before, after) in before.into_iter().zip(sample(runtime)) {
         let has_never_parked = after.n_transitions == before.n_transitions && after.n_transitions.is_multiple_of(2);
         busy += if has_never_parked { elapsed } else { after.busy.saturating_sub(before.busy) };

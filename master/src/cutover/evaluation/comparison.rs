@@ -95,7 +95,8 @@ impl Comparison {
         progress: watch::Sender<String>,
     ) -> Result<(Self, Data)> {
         let record = forward_record(&status.leading.cluster.local(), migration)?;
-        let (cutover, point) = (&record.cutover, record.cutover.commit_point.clone().unwrap_or_default());
+        let cutover = &record.cutover;
+        let point = record.cutover.commit_point.clone().unwrap_or_default();
         let forward =
             run::migration(status.context, &cutover.task, &record.subtasks, cutover.options.clone(), progress)?;
         let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
@@ -119,7 +120,8 @@ impl Comparison {
 
     /// [`Step::Repair`]. Whatever else writes to the former source is stopped first.
     pub(in crate::cutover) async fn first_pass(&mut self, run: &Run<'_>) -> Result<()> {
-        let (cutover, back) = (&self.record.cutover, &run.migration);
+        let cutover = &self.record.cutover;
+        let back = &run.migration;
         if cutover.has_entered(Step::Reverse) {
             back.say("reverse replication to stop");
             run.stop_task(&back.task, &reverse_source_id(cutover.task.as_str())).await?;

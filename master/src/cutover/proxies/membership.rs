@@ -41,12 +41,14 @@ pub(super) async fn attach(
         address: word("address", &hello.address)?,
     };
     let name = |text: &str| TaskName::parse(text).map_err(|_| bad("task name", text));
-    let (task, opposite) = (name(&hello.task)?, name(&reverse_name(&hello.task))?);
+    let task = name(&hello.task)?;
+    let opposite = name(&reverse_name(&hello.task))?;
     // `x-back-back` would share a route with `x`.
     if reverse_name(opposite.as_str()) != hello.task {
         return Err(bad("name of a task with a proxy", &hello.task));
     }
-    let (state, is_new) = (leading.read().await.map_err(rejected)?, hello.cluster_id.is_empty());
+    let state = leading.read().await.map_err(rejected)?;
+    let is_new = hello.cluster_id.is_empty();
     let cluster_id = state.cluster_id().map(ToString::to_string).unwrap_or_default();
     // A proxy of another cluster is attached like any other, because a cutover must not pass it. Whether it obeys this
     // cluster is the proxy's decision (ADR 116).
@@ -110,7 +112,8 @@ async fn check_source(context: &Context, state: &State, servers: &Direction) -> 
 
 /// The source and the target of the route's first task.
 fn databases(context: &Context, route: &Route) -> Result<[DbConfig; 2], Error> {
-    let (files, key) = (&route.servers.files, context.secret_key.as_ref());
+    let files = &route.servers.files;
+    let key = context.secret_key.as_ref();
     let from = SourceConfig::parse(files.source_file.as_str())?.0.database(key)?;
     let to = TaskConfig::parse(files.task_file.as_str())?.0.target_database(key)?;
     Ok(if route.servers.task == route.task { [from, to] } else { [to, from] })

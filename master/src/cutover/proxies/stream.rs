@@ -88,14 +88,19 @@ async fn converse(
     outbox: &mpsc::Sender<Down>,
     authorize: &(impl Fn() -> Result<(), Error> + Sync),
 ) -> Option<()> {
-    let ((questions, mut asked), links) = (mpsc::channel(1), &leading.proxies.0);
+    let (questions, mut asked) = mpsc::channel(1);
+    let links = &leading.proxies.0;
     let own = questions.downgrade();
     // This ends an earlier stream of the process, by closing its channel of questions.
     let link = Link { questions, version, status: Status::default(), report: Report::default() };
     links.send_modify(|all| drop(all.insert(proxy.instance_uuid.clone(), link)));
-    let (mut applied, mut beat) = (leading.cluster.node().revision(), interval(HEARTBEAT));
+    let mut applied = leading.cluster.node().revision();
+    let mut beat = interval(HEARTBEAT);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut sent, mut heard_at, mut last_id, mut question) = (None, Instant::now(), 0, None);
+    let mut sent = None;
+    let mut heard_at = Instant::now();
+    let mut last_id = 0;
+    let mut question = None;
     let mut open: BTreeMap<u64, oneshot::Sender<_>> = BTreeMap::new();
     loop {
         // Every log entry wakes this loop, so a revocation ends the stream at once.
@@ -122,7 +127,8 @@ async fn converse(
                 heard_at = Instant::now();
                 match message.ok()??.body? {
                     Up::Report(report) => {
-                        let (status, own) = (serde_json::from_slice(&report.status).ok()?, own.upgrade()?);
+                        let status = serde_json::from_slice(&report.status).ok()?;
+                        let own = own.upgrade()?;
                         links.send_modify(|all| {
                             let link = all.get_mut(&proxy.instance_uuid);
                             if let Some(link) = link.filter(|it| it.questions.same_channel(&own)) {

@@ -55,7 +55,8 @@ pub(crate) async fn prepare(
     if !preview.settings.is_empty() {
         let status = LocalStatus { context, leading, task: &task };
         let inventory = Box::pin(Inventory::read(&migration)).await.map_err(failed)?;
-        let (last, throttles) = (leading.statements.last(&task), evaluation::throttles(&state, &task));
+        let last = leading.statements.last(&task);
+        let throttles = evaluation::throttles(&state, &task);
         let proxied = leading.proxies.workloads(&state, &task).await;
         let check =
             dm_statement_check::checklist_item(&migration, &inventory, &status, throttles, proxied, last.as_deref());

@@ -89,7 +89,8 @@ pub(crate) async fn operate(
     let id = rand::random_range(1..u64::from(u32::MAX));
     let mirror = Arc::new(Mirror::new(id, clock::wall(), duration, leading.cancel.child_token()));
     leading.mirrors.replace(task, Arc::clone(&mirror));
-    let (started, leading) = (response(&mirror), Arc::clone(leading));
+    let started = response(&mirror);
+    let leading = Arc::clone(leading);
     context.tasks.spawn("mirror", async move {
         // A mirror without a verdict counts as running until it is cancelled, so a panic must cancel it.
         let _ends = mirror.cancel.drop_guard_ref();
@@ -164,7 +165,8 @@ async fn collect(
     mut briefings: watch::Receiver<Arc<Briefing>>,
 ) {
     let task = &migration.task;
-    let (began, mut measurements) = (Instant::now(), Measurements::default());
+    let began = Instant::now();
+    let mut measurements = Measurements::default();
     // The processes that have the current catalog.
     let mut briefed = BTreeSet::new();
     let mut has_begun = false;

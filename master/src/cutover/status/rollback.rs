@@ -20,10 +20,13 @@ pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Opt
 }
 
 pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
-    let (cutover, task, mut steps) = (&record.cutover, shell_word(record.subject().as_str()), Vec::new());
+    let cutover = &record.cutover;
+    let task = shell_word(record.subject().as_str());
+    let mut steps = Vec::new();
     let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let can_add_reverse = status.operations().any(|op| op == CutoverOp::AddReverse);
-    let (roll_back, add_reverse) = (format!("dmctl rollback {task}"), format!("dmctl cutover reverse {task}"));
+    let roll_back = format!("dmctl rollback {task}");
+    let add_reverse = format!("dmctl cutover reverse {task}");
     if status.target_unreachable {
         advise("If the target is lost, open the former source. DM first says which writes that loses:", roll_back);
     } else if status.can_roll_back && cutover.is_rollback() {

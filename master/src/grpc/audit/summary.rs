@@ -125,8 +125,11 @@ pub struct Summary {
 
 /// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes nor exports secrets.
 pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
-    let (mut verb, mut has_files) = (method.replace('_', "-"), false);
-    let (mut arguments, mut flags, mut task) = (Vec::new(), Vec::new(), String::new());
+    let mut verb = method.replace('_', "-");
+    let mut has_files = false;
+    let mut arguments = Vec::new();
+    let mut flags = Vec::new();
+    let mut task = String::new();
     let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
     let options = message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
     for (field, value) in message.iter().chain(&options).flat_map(DynamicMessage::fields) {

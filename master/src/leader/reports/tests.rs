@@ -226,7 +226,8 @@ fn reports_of_other_sessions_and_of_other_epochs_are_ignored() {
 
 #[test]
 fn a_forged_report_hides_nothing_and_is_not_kept() {
-    let (state, statuses) = (state(), Statuses::default());
+    let state = state();
+    let statuses = Statuses::default();
     let epoch = owner(&state);
     let unknown = SubtaskId::new(TaskName::parse("nope").unwrap(), id().source);
     let forged = report(Epoch(u64::MAX));
@@ -240,7 +241,8 @@ fn a_forged_report_hides_nothing_and_is_not_kept() {
 
 #[test]
 fn a_goodbye_does_not_settle_what_a_target_has_not_answered() {
-    let (mut state, statuses) = (state(), Statuses::default());
+    let mut state = state();
+    let statuses = Statuses::default();
     let epoch = owner(&state);
     let farewell_after = |state: &State, report: ObservedSubtask| {
         statuses.take(state, SESSION, &heartbeat(0, &[report]));

@@ -77,7 +77,8 @@ impl StateUpdate<'_> {
     fn write_meta(&mut self, key: String, value: Vec<u8>) -> Result<Reply, Rejection> {
         for (what, n_bytes, max_bytes) in [("key", key.len(), MAX_KEY_BYTES), ("value", value.len(), MAX_VALUE_BYTES)] {
             if n_bytes > max_bytes {
-                let (n_bytes, max_bytes) = (n_bytes as u64, max_bytes as u64);
+                let n_bytes = n_bytes as u64;
+                let max_bytes = max_bytes as u64;
                 return Err(Rejection::TooLarge { what: what.to_owned(), n_bytes, max_bytes });
             }
         }

@@ -35,7 +35,8 @@ impl Transition for ReportProgress {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, crate::Rejection> {
-        let (mut n_taken, mut n_ignored) = (0, 0);
+        let mut n_taken = 0;
+        let mut n_ignored = 0;
         for report in self.reports {
             if change.check_epoch(&report.subtask, report.epoch).is_err() {
                 n_ignored += 1;

@@ -63,7 +63,8 @@ impl Transition for AttachProxy {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        let (Self { task, opposite, proxy, is_new, servers }, state) = (self, &*change.state);
+        let Self { task, opposite, proxy, is_new, servers } = self;
+        let state = &*change.state;
         let cutovers = [&task, &opposite].map(|task| state.cutover(task).map(|it| &it.cutover));
         let running = cutovers.into_iter().flatten().find(|it| it.step.is_some_and(|step| step != Step::Watch));
         // That cutover would not wait for this proxy.
@@ -140,7 +141,8 @@ impl StateUpdate<'_> {
             }
             None if route.proxies.is_empty() => self.remove_route(&task),
             None => {
-                let (from, to) = (route.address(route.side).into(), route.address(route.side.other()).into());
+                let from = route.address(route.side).into();
+                let to = route.address(route.side.other()).into();
                 return Err(Rejection::RouteDiffers { task, from, to });
             }
         }

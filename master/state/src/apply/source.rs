@@ -54,7 +54,8 @@ impl Transition for SetRelay {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        let (revision, source_id) = (change.index(), self.source);
+        let revision = change.index();
+        let source_id = self.source;
         let Some(source) = Arc::make_mut(&mut change.state.sources).get_mut(&source_id) else {
             return Err(Rejection::SourceUnknown { source_id });
         };
@@ -89,7 +90,8 @@ impl Transition for PutSource {
                 return Err(Rejection::SourceChanged { source_id: self.source, expected, present });
             }
         }
-        let (revision, time) = (change.index(), change.metadata.time);
+        let revision = change.index();
+        let time = change.metadata.time;
         let source = Arc::make_mut(&mut change.state.sources).entry(self.source.clone()).or_insert_with(|| Source {
             id: self.source.clone(),
             config: ConfigText::default(),

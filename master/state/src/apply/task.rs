@@ -130,7 +130,8 @@ impl Transition for CreateTask {
             let sources = existed.into_iter().map(|id| id.source).collect();
             return Err(Rejection::SubtasksExist { task: self.task, sources });
         }
-        let (revision, time) = (change.index(), change.metadata.time);
+        let revision = change.index();
+        let time = change.metadata.time;
         let task = Arc::make_mut(&mut change.state.tasks).entry(self.task.clone()).or_insert_with(|| Task {
             name: self.task.clone(),
             config: ConfigText::default(),

@@ -139,7 +139,8 @@ pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -
                 Redial::Refused => (ttl.refused, ExpiryCause::ConnectionRefused),
                 Redial::Pending | Redial::NoAnswer | Redial::Answered => (ttl.broken, ExpiryCause::StreamBroken),
             };
-            let (by_break, by_silence) = (broke.plus(span), at.plus(ttl.silent));
+            let by_break = broke.plus(span);
+            let by_silence = at.plus(ttl.silent);
             if by_break <= by_silence { (by_break, cause, true) } else { (by_silence, ExpiryCause::Silent, true) }
         }
     };

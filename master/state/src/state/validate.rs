@@ -104,7 +104,8 @@ impl State {
     }
 
     fn validate_masters(&self) -> Result<(), Broken> {
-        let (mut nodes, mut stores) = (BTreeSet::new(), BTreeSet::new());
+        let mut nodes = BTreeSet::new();
+        let mut stores = BTreeSet::new();
         for master in self.masters.values() {
             hold(Invariant::NodesUnique, nodes.insert(master.node), || master.name.to_string())?;
             if let Some(store) = &master.store_uuid {

@@ -17,7 +17,9 @@ use super::*;
 
 /// Tasks 1 and 2 are each other's reverse task.
 fn begin(t: usize) -> Command {
-    let (options, subtasks, target_address) = (Options::default(), vec![servers(t).files], servers(t).target_address);
+    let options = Options::default();
+    let subtasks = vec![servers(t).files];
+    let target_address = servers(t).target_address;
     Command::BeginCutover(BeginCutover {
         task: task(t),
         opposite: task(3 - t),

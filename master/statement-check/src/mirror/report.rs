@@ -28,7 +28,10 @@ struct Groups(BTreeMap<String, (pb::StatementGroup, BTreeSet<u64>)>);
 
 /// The report of a mirror that ends with these measurements, without its ID and times.
 pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
-    let (mut refusals, mut gaps, mut proxies, mut n_calls) = (Groups::default(), Groups::default(), Vec::new(), 0_u64);
+    let mut refusals = Groups::default();
+    let mut gaps = Groups::default();
+    let mut proxies = Vec::new();
+    let mut n_calls = 0_u64;
     for proxy in measurements.contributions() {
         if let Some(reason) = &proxy.error {
             let text = format!("dm-proxy {} has not sent all its measurements: {reason}", proxy.name);
@@ -43,7 +46,8 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
     proxies.sort();
     proxies.dedup();
     let digests = measurements.digests();
-    let (mut n_tried, mut ranking) = (0_u64, Vec::new());
+    let mut n_tried = 0_u64;
+    let mut ranking = Vec::new();
     for digest in &digests {
         let n_hindered = add_errors(&mut refusals, &mut gaps, digest);
         n_tried = n_tried.saturating_add(digest.n_calls.saturating_sub(n_hindered));
@@ -170,7 +174,8 @@ fn ranked(digest: &Digest<'_>, speed: Speed) -> pb::MirroredDigest {
 
 /// One finding for all slower digests. It has no examples, because the ranking marks them.
 fn slower(ranking: &[pb::MirroredDigest]) -> Option<pb::StatementGroup> {
-    let (mut count, mut added_micros) = (pb::StatementCount::default(), 0_i64);
+    let mut count = pb::StatementCount::default();
+    let mut added_micros = 0_i64;
     for digest in ranking.iter().filter(|digest| digest.slower) {
         count = pb::StatementCount { kinds: count.kinds + 1, calls: count.calls.saturating_add(digest.calls) };
         added_micros = added_micros.saturating_add(digest.added_micros);
@@ -203,7 +208,9 @@ impl Groups {
         example: Option<(&Digest<'_>, String)>,
     ) {
         let (group, ids) = self.0.entry(text).or_insert_with_key(|text| {
-            let (effect, msg, fix) = (effect.into(), text.clone(), fix.to_owned());
+            let effect = effect.into();
+            let msg = text.clone();
+            let fix = fix.to_owned();
             (pb::StatementGroup { effect, msg, fix, ..Default::default() }, BTreeSet::new())
         });
         let count = group.count.get_or_insert_default();
@@ -212,7 +219,8 @@ impl Groups {
             && ids.insert(digest.id)
         {
             count.kinds += 1;
-            let (database, text) = (digest.database.to_owned(), digest.text.to_owned());
+            let database = digest.database.to_owned();
+            let text = digest.text.to_owned();
             let statement = pb::StatementKind { database, text, calls: n_calls, observation, ..Default::default() };
             group.statements.push(statement);
             group.statements.sort_by_key(|statement| std::cmp::Reverse(statement.calls));

@@ -8,8 +8,11 @@ use super::*;
 
 fn query(id: u64, calls: u64, source_micros: u64, target_micros: u64) -> MirrorDigest {
     let latency = |micros: u64| Some(MirrorLatency { total_micros: micros * calls, calls: [(micros, calls)].into() });
-    let (source, target) = (latency(source_micros), latency(target_micros));
-    let (text, source_plan, target_plan) = (format!("SELECT secret{id}"), "secret ref".into(), "secret ALL".into());
+    let source = latency(source_micros);
+    let target = latency(target_micros);
+    let text = format!("SELECT secret{id}");
+    let source_plan = "secret ref".into();
+    let target_plan = "secret ALL".into();
     MirrorDigest { id, text, calls, source, target, source_plan, target_plan, ..Default::default() }
 }
 

@@ -113,7 +113,8 @@ impl From<pb::ShowRefusedRowsResponse> for Outcome {
                 .join(", ")
         };
         let rows = response.rows.iter().map(|it| {
-            let (key, values) = (list(&it.key), list(&it.values));
+            let key = list(&it.key);
+            let values = list(&it.values);
             format!(
                 "{} in {}: {}\nKey: {key}\nValues: {values}",
                 it.operation,

@@ -342,7 +342,8 @@ pub static CHECK_STATEMENTS: Verb = Verb {
     done: "Check started.",
     tab: "statements",
     request: |it| {
-        let (task, forget_log) = (it.get("task").to_owned(), it.has("forget-log"));
+        let task = it.get("task").to_owned();
+        let forget_log = it.has("forget-log");
         Request::CheckStatements(pb::CheckStatementsRequest { task, forget_log, ..Default::default() })
     },
 };

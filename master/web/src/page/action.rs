@@ -54,7 +54,8 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
 
 /// Says what will happen, with the result of a dry run if there is one, and has the button that executes the action.
 pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview: Option<&Outcome>) -> String {
-    let (verb, url) = (action.verb, action.url());
+    let verb = action.verb;
+    let url = action.url();
     let is_possible = frame.offers(action) && preview.is_none_or(|it| it.errors.is_empty());
     let body = html! {
         form.card.pad.stack method="post" action=(Url::new("action")) {

@@ -82,7 +82,8 @@ pub struct Server {
 
 /// For example `shop on MySQL 8.4.2`; `fallback` if no server is known.
 fn name_of<'a>(servers: impl IntoIterator<Item = &'a Server>, fallback: &str) -> String {
-    let (mut products, mut databases) = (BTreeSet::new(), BTreeSet::new());
+    let mut products = BTreeSet::new();
+    let mut databases = BTreeSet::new();
     for server in servers {
         products.insert(server.product.as_str());
         databases.extend(server.databases.iter().map(String::as_str));

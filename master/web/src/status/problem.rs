@@ -179,7 +179,8 @@ fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
 }
 
 fn differences(task: &Task) -> Option<TaskProblem<'static>> {
-    let (n_rows, n_tables) = (task.compared(|it| it.open_differences), task.compared(|it| it.different_tables));
+    let n_rows = task.compared(|it| it.open_differences);
+    let n_tables = task.compared(|it| it.different_tables);
     let (found, advice, verb, tab) = match (n_rows, n_tables) {
         (0, 0) => return None,
         (_, 0) => {

@@ -68,7 +68,8 @@ impl<'a> Listing<'a> {
     /// The links to the neighbouring pages, or a note if nothing matches.
     pub fn pager(&self, n_items: usize) -> Markup {
         let offset = self.offset(n_items);
-        let (page, end) = (offset / PAGE_SIZE + 1, n_items.min(offset + PAGE_SIZE));
+        let page = offset / PAGE_SIZE + 1;
+        let end = n_items.min(offset + PAGE_SIZE);
         let to = |page: usize| self.link("page", &page.to_string());
         html! {
             @if n_items == 0 {

@@ -11,7 +11,10 @@ const MAX_QUOTES: usize = 64;
 pub fn prose(text: &str) -> Markup {
     let text = format::sentence(text);
     // Plain and backticked parts alternate. A backticked statement can contain backticked names.
-    let (mut parts, mut part, mut depth, mut rest) = (Vec::new(), String::new(), 0, text.as_str());
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut depth = 0;
+    let mut rest = text.as_str();
     while let Some(character) = rest.chars().next() {
         let mut n_bytes = character.len_utf8();
         if let Some(word) = part.ends_with(' ').then_some(rest).and_then(quoted_sql) {

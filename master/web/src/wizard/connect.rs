@@ -78,7 +78,8 @@ fn read(form: &Params, prefix: &str) -> Login {
 }
 
 fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
-    let (n_sources, connection) = (wizard.draft.sources.len(), wizard.connections.get(idx));
+    let n_sources = wizard.draft.sources.len();
+    let connection = wizard.connections.get(idx);
     let id = prefix(idx, n_sources);
     let (title, products, example) = match n_sources {
         _ if idx == n_sources => ("Target".to_owned(), "TiDB, MySQL or MariaDB", "host:4000"),

@@ -15,7 +15,8 @@ use crate::{
 const SHARD_COLUMN: &str = "shard";
 
 pub(super) fn render(wizard: &Wizard) -> Markup {
-    let (draft, proposals) = (&wizard.draft, wizard.draft.proposals());
+    let draft = &wizard.draft;
+    let proposals = wizard.draft.proposals();
     let shard_column = draft.shard_column.as_deref().unwrap_or(SHARD_COLUMN);
     let merges = html! {
         div.pad.stack {

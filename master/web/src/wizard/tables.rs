@@ -31,7 +31,9 @@ struct Item<'a> {
 }
 
 pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
-    let (listing, items, database) = (Listing::new(url), items(draft, url), url.params.get("db"));
+    let listing = Listing::new(url);
+    let items = items(draft, url);
+    let database = url.params.get("db");
     let is_top = database.is_empty();
     let tools = html! {
         div.search { input type="search" name="q" value=(url.params.get("q")) aria-label="Search by name" placeholder="Search by name"; }
@@ -71,10 +73,12 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
 }
 
 pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
-    let (database, command) = (url.params.get("db"), form.get("do"));
+    let database = url.params.get("db");
+    let command = form.get("do");
     let searched = url.with("q", form.get("q")).with("page", form.get("page"));
     let values = |field: &str| form.iter().filter(|it| it.0 == field).map(|it| it.1).collect::<BTreeSet<_>>();
-    let (shown, picked) = (values("shown"), values("pick"));
+    let shown = values("shown");
+    let picked = values("pick");
     let before = wizard.draft.clone();
     for item in items(&before, url).iter().filter(|item| shown.contains(item.name)) {
         select(&mut wizard.draft, database, item.name, picked.contains(item.name));
@@ -117,7 +121,8 @@ fn select(draft: &mut Draft, database: &str, name: &str, is_checked: bool) {
 
 /// All items that match the address's search.
 fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
-    let (listing, open) = (Listing::new(url), url.params.get("db"));
+    let listing = Listing::new(url);
+    let open = url.params.get("db");
     let mut items = Vec::new();
     for (database, tables) in draft.catalog.iter() {
         let is_selected = |name: &str| draft.selects(&TableName::new(database.as_str(), name));
@@ -136,7 +141,9 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
 
 fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
     let sum = |of: fn(&Table) -> u64| item.tables.iter().copied().map(of).fold(0, u64::saturating_add);
-    let (n_rows, size_bytes, n_keyless) = (sum(|it| it.n_rows), sum(|it| it.size_bytes), sum(|it| it.lacks_key.into()));
+    let n_rows = sum(|it| it.n_rows);
+    let size_bytes = sum(|it| it.size_bytes);
+    let n_keyless = sum(|it| it.lacks_key.into());
     let sources: BTreeSet<usize> = item.tables.iter().flat_map(|it| it.sources.iter().copied()).collect();
     let only_source = sources.first().filter(|_| sources.len() == 1).and_then(|idx| draft.sources.get(*idx));
     let keyless = if database.is_empty() { format!("{} without a key", count(n_keyless)) } else { "No key".to_owned() };
@@ -168,7 +175,8 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
 }
 
 fn pager(offset: usize, n_items: usize) -> Markup {
-    let (page, end) = (offset / PAGE_SIZE + 1, n_items.min(offset + PAGE_SIZE));
+    let page = offset / PAGE_SIZE + 1;
+    let end = n_items.min(offset + PAGE_SIZE);
     html! {
         @if n_items > PAGE_SIZE {
             div.pager {

@@ -59,7 +59,8 @@ impl Feature {
     }
 
     fn missing(flags: Flags, extended: ExtendedFlags, other: &Greeting) -> impl Iterator<Item = Self> {
-        let (flags, mut extended) = (flags - other.capabilities, extended - other.extended);
+        let flags = flags - other.capabilities;
+        let mut extended = extended - other.extended;
         // The proxy adds it to the column definitions of the other products.
         if Dialect::of(&other.version) != Dialect::MariaDb {
             extended.remove(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);

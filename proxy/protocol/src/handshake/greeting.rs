@@ -56,9 +56,17 @@ impl Greeting {
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[PROTOCOL_VERSION])?);
         let version = String::from_utf8_lossy(fields.string()).into_owned();
-        let (connection_id, head, _filler) = (fields.u32()?, fields.bytes(8)?, fields.u8()?);
-        let (low, collation, status, high) = (fields.u16()?, fields.u8()?, fields.u16()?, fields.u16()?);
-        let (_reserved, extended, tail, _nul) = (fields.bytes(7)?, fields.u32()?, fields.bytes(12)?, fields.u8()?);
+        let connection_id = fields.u32()?;
+        let head = fields.bytes(8)?;
+        let _filler = fields.u8()?;
+        let low = fields.u16()?;
+        let collation = fields.u8()?;
+        let status = fields.u16()?;
+        let high = fields.u16()?;
+        let _reserved = fields.bytes(7)?;
+        let extended = fields.u32()?;
+        let tail = fields.bytes(12)?;
+        let _nul = fields.u8()?;
         let capabilities = Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED;
         let extended = if Dialect::of(&version) == Dialect::MariaDb {
             decode_extended(capabilities, extended) & SUPPORTED_EXTENDED

@@ -47,7 +47,8 @@ impl AuthReply {
         let mut fields = Fields(packet);
         Some(match fields.u8()? {
             0x00 => {
-                let (_affected_rows, _insert_id) = (fields.lenenc_int()?, fields.lenenc_int()?);
+                let _affected_rows = fields.lenenc_int()?;
+                let _insert_id = fields.lenenc_int()?;
                 Self::Accepted { status: fields.u16()? }
             }
             0xff => Self::Refused(ErrorPacket::decode(packet)?),

@@ -43,7 +43,9 @@ impl HandshakeResponse {
     pub fn decode(packet: &[u8], greeting: &Greeting) -> Option<Self> {
         let mut fields = Fields(packet);
         let claimed = Flags::from_bits_truncate(fields.u32()?);
-        let (max_packet_bytes, collation, _filler) = (fields.u32()?, fields.u8()?.into(), fields.bytes(19)?);
+        let max_packet_bytes = fields.u32()?;
+        let collation = fields.u8()?.into();
+        let _filler = fields.bytes(19)?;
         let extended = decode_extended(claimed, fields.u32()?) & greeting.extended;
         let user = name(&mut fields)?;
         let is_lenenc = claimed.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA);
@@ -63,8 +65,10 @@ impl HandshakeResponse {
     /// does not exist, which makes every server send a new challenge.
     pub fn decode_change_user(&self, packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[Command::COM_CHANGE_USER as u8])?);
-        let (user, len) = (name(&mut fields)?, fields.u8()?);
-        let (answer, database) = (fields.bytes(len.into())?.to_vec(), name(&mut fields)?);
+        let user = name(&mut fields)?;
+        let len = fields.u8()?;
+        let answer = fields.bytes(len.into())?.to_vec();
+        let database = name(&mut fields)?;
         let collation = fields.u16().unwrap_or(self.collation);
         let (plugin, attributes) = decode_tail(fields, self.capabilities);
         let proof = if self.capabilities.contains(Flags::CLIENT_PLUGIN_AUTH) {

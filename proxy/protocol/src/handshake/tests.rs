@@ -12,8 +12,9 @@ fn greeting() -> Greeting {
 }
 
 fn greeting_of(version: &str, capabilities: Flags, extended: u32) -> Greeting {
-    let (version, extended, plugin) =
-        (version.to_owned(), ExtendedFlags::from_bits_truncate(extended), Plugin::CachingSha2);
+    let version = version.to_owned();
+    let extended = ExtendedFlags::from_bits_truncate(extended);
+    let plugin = Plugin::CachingSha2;
     let full = Greeting {
         version,
         connection_id: 9,
@@ -52,9 +53,10 @@ fn client_cannot_claim_what_was_not_offered() {
 #[test]
 fn only_what_the_other_server_lacks_is_lost() {
     let of_mariadb = Flags::from_bits_truncate(0x81ff_f7fe);
-    let (old, new) =
-        (greeting_of("10.11.19-MariaDB", of_mariadb, 0x1d), greeting_of("11.8.9-MariaDB", of_mariadb, 0x3d));
-    let (mysql, tidb) = (greeting(), greeting_of("8.0.11-TiDB", Flags::from_bits_truncate(0x051b_a6af), 0));
+    let old = greeting_of("10.11.19-MariaDB", of_mariadb, 0x1d);
+    let new = greeting_of("11.8.9-MariaDB", of_mariadb, 0x3d);
+    let mysql = greeting();
+    let tidb = greeting_of("8.0.11-TiDB", Flags::from_bits_truncate(0x051b_a6af), 0);
     assert_eq!(Feature::lost(&old, &new), []);
     assert_eq!(Feature::lost(&new, &old), [Feature::BulkUnitResults]);
     assert_eq!(Feature::lost(&old, &mysql), [Feature::BulkExecution]);
@@ -122,7 +124,8 @@ proptest! {
         cut in any::<Option<Index>>(),
         tail in vec(any::<u8>(), 0..40),
     ) {
-        let (greeting, session) = (greeting(), response());
+        let greeting = greeting();
+        let session = response();
         let mut packet = kind.get(&[
             greeting.encode(),
             session.encode(),

@@ -43,7 +43,8 @@ pub async fn send(link: &mut impl Link, command: Command<'_>) -> Result<Result<T
     packet::command(code, text.as_bytes(), &mut bytes);
     link.send(&bytes).await?;
     bytes.clear();
-    let (mut response, mut is_whole) = (Response::to(code, &[], 0), true);
+    let mut response = Response::to(code, &[], 0);
+    let mut is_whole = true;
     while !response.is_done() {
         if bytes.len() > 2 * KEPT_BYTES {
             bytes.drain(..bytes.len() - KEPT_BYTES);
@@ -82,7 +83,8 @@ fn table(bytes: &[u8]) -> Option<Table> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut stream = Fields(bytes);
     let mut packets = std::iter::from_fn(|| {
-        let (size_bytes, _sequence) = (stream.integer(3)?, stream.integer(1)?);
+        let size_bytes = stream.integer(3)?;
+        let _sequence = stream.integer(1)?;
         stream.bytes(size_bytes as usize).map(Fields)
     });
     let mut names = Vec::new();
@@ -92,7 +94,8 @@ fn table(bytes: &[u8]) -> Option<Table> {
         (0..4).try_for_each(|_| definition.string().map(drop))?;
         names.push(text(definition.string()?));
     }
-    let (n_columns, mut table) = (names.len(), vec![names]);
+    let n_columns = names.len();
+    let mut table = vec![names];
     for mut row in packets.filter(|packet| !packet.0.starts_with(&[0xfe])) {
         let value = |_| match row.0.first()? {
             0xfb => row.bytes(1).map(|_| "NULL".to_owned()),

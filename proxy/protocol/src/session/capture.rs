@@ -75,7 +75,8 @@ impl SessionTracker {
             }
             statements.insert(*id, (statement.definition.clone(), statement.context.clone()));
         }
-        let (capabilities, option) = (self.capabilities, self.option.clone());
+        let capabilities = self.capabilities;
+        let option = self.option.clone();
         Ok(State { capabilities, footprint, settings, user_variables, role, option, last_insert_id, statements })
     }
 

@@ -150,7 +150,9 @@ impl SessionTracker {
     }
 
     fn examine_text(&mut self, command: &mut Command) {
-        let (text, escapes, mut scanner) = (&command.head[1..], self.transaction.escapes(), self.scanner());
+        let text = &command.head[1..];
+        let escapes = self.transaction.escapes();
+        let mut scanner = self.scanner();
         let has_attributes = packet::has_attributes(self.capabilities);
         let definition = || Definition { text: text.to_vec(), escapes, has_attributes, ..Definition::default() };
         if command.code == code::PREPARE {
@@ -245,7 +247,8 @@ impl SessionTracker {
     }
 
     pub(super) fn conclude(&mut self) -> Result<(), Violation> {
-        let (command, outcome) = (self.command.code, self.command.response.outcome);
+        let command = self.command.code;
+        let outcome = self.command.response.outcome;
         let has_succeeded = outcome.error.is_none();
         match command {
             code::SET_OPTION if has_succeeded => self.option = self.command.head.get(1..3).map(<[u8]>::to_vec),
@@ -294,7 +297,8 @@ impl SessionTracker {
     }
 
     fn record_statement(&mut self) -> Result<(), Violation> {
-        let (id, outcome) = (self.command.statement_id, self.command.response.outcome);
+        let id = self.command.statement_id;
+        let outcome = self.command.response.outcome;
         let has_succeeded = outcome.error.is_none();
         if let Some(definition) = self.command.definition.take().filter(|_| has_succeeded) {
             return self.statements.add(

@@ -21,7 +21,8 @@ impl SessionTracker {
     /// Examines the first command in `input`, which has not been passed to [`Self::on_client`] and may be incomplete.
     pub fn intent(&self, input: &[u8]) -> Intent {
         let mut fields = Fields(input);
-        let (size_bytes, _sequence) = (fields.integer(3).unwrap_or(0), fields.integer(1));
+        let size_bytes = fields.integer(3).unwrap_or(0);
+        let _sequence = fields.integer(1);
         match take(&mut fields.0, size_bytes as usize).split_first() {
             Some((&code::QUERY, body)) => {
                 let n_skipped = if packet::has_attributes(self.capabilities) { attribute_bytes(body) } else { Some(0) };

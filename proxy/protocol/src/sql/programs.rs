@@ -64,7 +64,9 @@ impl Programs {
     }
 
     fn closure(&self, roots: &[&Footprint]) -> Footprint {
-        let (mut all, mut visited, mut pending) = (Footprint::default(), BTreeSet::new(), roots.to_vec());
+        let mut all = Footprint::default();
+        let mut visited = BTreeSet::new();
+        let mut pending = roots.to_vec();
         while let Some(footprint) = pending.pop() {
             for trace in &footprint.0 {
                 if let Trace::Routine(name) = trace {

@@ -222,7 +222,8 @@ impl Reader {
     }
 
     fn on_word(&mut self, word: &[u8]) {
-        let (verb, previous) = (self.verb.unwrap_or_default(), self.previous);
+        let verb = self.verb.unwrap_or_default();
+        let previous = self.previous;
         let effects = &mut self.effects;
         match (verb.as_bytes(), previous.as_bytes(), word) {
             (_, _, b";") => (self.verb, self.depth, self.set_depth, self.from_depth) = (None, 0, None, None),

@@ -45,7 +45,8 @@ impl Authenticator {
             ClientTls::SelfSigned => Some(tls::self_signed()?),
             ClientTls::Certificate(config) => Some(config),
         };
-        let (mark, withheld) = (OnceLock::new(), OnceLock::new());
+        let mark = OnceLock::new();
+        let withheld = OnceLock::new();
         Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new(), mark, withheld })))
     }
 
@@ -88,7 +89,8 @@ impl Authenticator {
     ) -> Result<(Stream, Connection, Identity)> {
         // Boxed, so that a session's task does not keep the memory of its login.
         Box::pin(async move {
-            let (mut socket, peer) = (socket, Peer::Client);
+            let mut socket = socket;
+            let peer = Peer::Client;
             stream::configure(&socket).map_err(|cause| Error::Connection(peer, cause))?;
             let greeted =
                 Packets { stream: &mut socket, peer, sequence: 0 }.report(Greeted::open(server).await).await?;

@@ -34,8 +34,8 @@ impl Comparison {
 }
 
 async fn compare(authenticator: Authenticator, source: Server, target: Server, attempted: CancellationToken) {
-    let ((source_tx, source_rx), (target_tx, target_rx)) =
-        (oneshot::channel::<Greeting>(), oneshot::channel::<Greeting>());
+    let (source_tx, source_rx) = oneshot::channel::<Greeting>();
+    let (target_tx, target_rx) = oneshot::channel::<Greeting>();
     let decide = async {
         let (Ok(of_source), Ok(of_target)) = (source_rx.await, target_rx.await) else { return };
         let mut withheld = Vec::new();

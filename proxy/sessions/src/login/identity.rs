@@ -33,7 +33,8 @@ impl Identity {
 
     /// Whether both get the same session from a server. It sees the proxy's host for both, so one name is one account.
     pub fn is_like(&self, other: &Self) -> bool {
-        let (own, other) = (&self.login, &other.login);
+        let own = &self.login;
+        let other = &other.login;
         own.user == other.user && own.collation == other.collation && own.capabilities == other.capabilities
     }
 }

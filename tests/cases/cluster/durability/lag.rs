@@ -69,14 +69,16 @@ async fn wait_applied(bench: &Bench, name: &str, goal: u64) -> Result<()> {
 }
 
 async fn write(addrs: Vec<String>, client: u64) {
-    let (mut at, mut seq) = (0, 1);
+    let mut at = 0;
+    let mut seq = 1;
     while seq <= N_WRITES {
         let Ok(mut meta) = MetaClient::connect(format!("http://{}", addrs[at % addrs.len()])).await else {
             at += 1;
             continue;
         };
         while seq <= N_WRITES {
-            let (key, client) = (format!("lag-{client}"), format!("lag-{client}"));
+            let key = format!("lag-{client}");
+            let client = format!("lag-{client}");
             if meta.put(PutRequest { key, value: seq.to_string(), client, seq }).await.is_err() {
                 sleep(std::time::Duration::from_millis(20)).await;
                 at += 1;

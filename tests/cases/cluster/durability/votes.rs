@@ -16,7 +16,9 @@ pub(super) async fn never_fall(bench: &Bench) -> Result<()> {
     for name in bench.cluster.master_names() {
         let log = bench.cluster.folder().join(format!("{name}.log"));
         let text = fs::read_to_string(&log).with_context(|| log.display().to_string())?;
-        let (mut newest, mut n_votes, mut n_starts) = (Vote::default(), 0, 0);
+        let mut newest = Vote::default();
+        let mut n_votes = 0;
+        let mut n_starts = 0;
         for line in text.lines() {
             let opened = line.contains("store opened");
             if !opened && !line.contains("[voted]") && !line.contains("\"voted\"") {

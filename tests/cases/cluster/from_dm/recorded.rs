@@ -56,9 +56,11 @@ on_targets!(sync, exit, load, shard);
 
 /// DM was killed, and the target is ahead of its checkpoint.
 async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
-    let (task, dmctl) = (harbour.restore("sync").await?, harbour.bench.dmctl());
+    let task = harbour.restore("sync").await?;
+    let dmctl = harbour.bench.dmctl();
     let table_defs = format!("SELECT table_info FROM {CHECKPOINT} WHERE NOT is_global ORDER BY id, cp_table");
-    let (meta, of_dm) = (harbour.meta().await?, rows(harbour.target, &table_defs).await?);
+    let meta = harbour.meta().await?;
+    let of_dm = rows(harbour.target, &table_defs).await?;
     let checked = dmctl.ok(&["check-task", &task]).await?;
     ensure!(harbour.meta().await? == meta, "check-task has written");
     let mut master = MasterClient::connect(format!("http://{}", harbour.bench.cluster.master_addr("master1")?)).await?;
@@ -104,7 +106,8 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
 
 /// DM stands at an error, and has written later rows of another table.
 async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
-    let (task, dmctl) = (harbour.restore("exit").await?, harbour.bench.dmctl());
+    let task = harbour.restore("exit").await?;
+    let dmctl = harbour.bench.dmctl();
     // what an aborted gh-ost has left
     let ghost = "INSERT INTO dm_meta.harbour_onlineddl (id, ghost_schema, ghost_table, ddls) \
                  VALUES ('harbour-north', 'port_north', '_ships_gho', '[]')";
@@ -129,7 +132,9 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
 
 /// The start has prepared the north, and ends in each possible way. DM's tables and the rows stay as they were.
 async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
-    let (dmctl, target, before) = (harbour.bench.dmctl(), harbour.target, harbour.of_dm().await?);
+    let dmctl = harbour.bench.dmctl();
+    let target = harbour.target;
+    let before = harbour.of_dm().await?;
     let south = |cluster: &str| {
         format!(
             "INSERT INTO dm_meta.dm_applier_progress (task, source, stream, applier, cluster_id, epoch, row_version, \
@@ -183,7 +188,8 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
 
 /// One source is half loaded, the other replicates.
 async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
-    let (task, dmctl) = (harbour.restore("load").await?, harbour.bench.dmctl());
+    let task = harbour.restore("load").await?;
+    let dmctl = harbour.bench.dmctl();
     says(&harbour.refusal(&task, 60564).await?, &["harbour-north", "half done", "`visits`", "--discard-load"])?;
     // a row that the source has deleted since DM's dump
     harbour.target.execute(&["INSERT INTO port_north.ships (id, name) VALUES (9999, 'gone')"]).await?;
@@ -211,7 +217,8 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
 
 /// Two of three shards have a DDL for which DM holds a lock.
 async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
-    let (task, dmctl) = (harbour.restore("shard").await?, harbour.bench.dmctl());
+    let task = harbour.restore("shard").await?;
+    let dmctl = harbour.bench.dmctl();
     says(&harbour.refusal(&task, 60562).await?, &["`ports`.`ships`", "--accept-replay"])?;
     // as if DM had been paused
     let set_exit = |to: &str| {
@@ -263,7 +270,8 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
 impl Harbour<'_> {
     /// Brings the servers into a recorded state and creates the sources. Returns the task file.
     async fn restore(&mut self, state: &str) -> Result<String> {
-        let (folder, dmctl) = (self.recordings.join(state), self.bench.dmctl());
+        let folder = self.recordings.join(state);
+        let dmctl = self.bench.dmctl();
         let read = |name: &str| fs::read_to_string(folder.join(name));
         dmctl.run(&["stop-task", "harbour"]).await?;
         for (side, source) in SIDES.iter().zip(&mut self.sources) {

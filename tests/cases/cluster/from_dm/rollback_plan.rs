@@ -35,7 +35,8 @@ async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn to_the_original_dm_and_here_again() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let (task, dmctl) = (start(bench, "back").await?, bench.dmctl());
+    let task = start(bench, "back").await?;
+    let dmctl = bench.dmctl();
     bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id", "CREATE TABLE back.gone (id INT)"]).await?;
     until_copied(bench, "back").await?;
     bench.at_source(&["DROP TABLE back.gone", "INSERT INTO back.t VALUES (4, 'w', 'v')"]).await?;
@@ -72,7 +73,8 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn dm_runs_at_the_same_time() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let (task, dmctl) = (start(bench, "twice").await?, bench.dmctl());
+    let task = start(bench, "twice").await?;
+    let dmctl = bench.dmctl();
     write_as_dm(bench, "twice", ", binlog_pos = 4, binlog_gtid = ''").await?;
     says(&bench.wait_error("twice").await?, &["60560"])?;
     dmctl.ok(&["stop-task", "twice"]).await?;
@@ -88,7 +90,8 @@ async fn dm_runs_at_the_same_time() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn dm_goes_on_before_the_worker_does() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let (task, dmctl) = (start(bench, "first").await?, bench.dmctl());
+    let task = start(bench, "first").await?;
+    let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "first"]).await?;
     write_as_dm(bench, "first", "").await?;
     bench.add_rows("first", 10, 1).await?;
@@ -115,7 +118,8 @@ async fn dm_goes_on_before_the_worker_does() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_dm_by_gtid() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let (task, dmctl) = (start(bench, "killed").await?, bench.dmctl());
+    let task = start(bench, "killed").await?;
+    let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "killed"]).await?;
     let changes = [
         "CREATE TABLE killed.u LIKE killed.t",
@@ -179,7 +183,8 @@ async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_gtids_of_dm() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let (task, dmctl) = (start(bench, "partial").await?, bench.dmctl());
+    let task = start(bench, "partial").await?;
+    let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "partial"]).await?;
     let last = "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
     write_as_dm(bench, "partial", &format!(", binlog_gtid = {last}")).await?;
@@ -208,7 +213,8 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     };
     bench.source.execute_as_root(&["SET GLOBAL gtid_strict_mode = OFF"]).await?;
     bench.create_source("src").await?;
-    let (task, dmctl) = (start(bench, "low").await?, bench.dmctl());
+    let task = start(bench, "low").await?;
+    let dmctl = bench.dmctl();
     write(77, 900_000, "CREATE TABLE low.keyless (v INT)").await?;
     until_copied(bench, "low").await?;
     dmctl.ok(&["stop-task", "low"]).await?;

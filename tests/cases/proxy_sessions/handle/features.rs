@@ -53,7 +53,8 @@ async fn exchange_everything(conn: &mut Conn) -> Result<()> {
 
 async fn standby_follows_reset_and_change_of_user(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
-    let (mut reset, mut changed) = (proxy.session("SET @a = 1").await?, proxy.session("SET @a = 1").await?);
+    let mut reset = proxy.session("SET @a = 1").await?;
+    let mut changed = proxy.session("SET @a = 1").await?;
     proxy.handle.prepare(PATIENT);
     proxy.survey().await;
     assert!(reset.reset().await?);
@@ -125,7 +126,8 @@ async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
 }
 
 async fn kill_through_another_proxy_spares_strangers(servers: &Servers) -> Result<()> {
-    let (own, other) = (servers.proxy().await?, servers.proxy().await?);
+    let own = servers.proxy().await?;
+    let other = servers.proxy().await?;
     tokio::try_join!(own.move_to(Side::Target), other.move_to(Side::Target))?;
     let mut killer = other.session("DO 1").await?;
     // The source may have given the same id to a session that has moved.
@@ -133,7 +135,8 @@ async fn kill_through_another_proxy_spares_strangers(servers: &Servers) -> Resul
     let _tidb_only_warns = killer.query_drop(format!("KILL {}", stranger.id())).await;
     stranger.query_drop("DO 1").await?;
 
-    let (mut remote, mut local) = (own.session("DO 1").await?, other.session("DO 1").await?);
+    let mut remote = own.session("DO 1").await?;
+    let mut local = other.session("DO 1").await?;
     let remote_id: u64 = value(&mut remote, "SELECT CONNECTION_ID()").await?;
     let local_id: u64 = value(&mut local, "SELECT CONNECTION_ID()").await?;
     killer.query_drop(format!("KILL {}; KILL {local_id}", remote.id())).await?;

@@ -77,7 +77,8 @@ impl Servers {
         let authenticator = Authenticator::new(ClientTls::SelfSigned)?;
         authenticator.set_passwords(["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into());
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, drain) = (listener.local_addr()?.port(), CancellationToken::new());
+        let port = listener.local_addr()?.port();
+        let drain = CancellationToken::new();
         let (service, handle) = Service::new(listener, Options { source, target, authenticator, recorder });
         handle.forward(Side::Source);
         Ok(Proxy { handle, port, service: AbortOnDropHandle::new(tokio::spawn(service.run(drain.clone()))), drain })

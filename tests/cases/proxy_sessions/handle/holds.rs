@@ -124,7 +124,8 @@ async fn idle_transaction_moves_on_request(servers: &Servers) -> Result<()> {
 
 async fn held_command_expires_unexecuted(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
-    let (mut busy, mut idle) = (proxy.session("DO 1").await?, proxy.session("DO 1").await?);
+    let mut busy = proxy.session("DO 1").await?;
+    let mut idle = proxy.session("DO 1").await?;
     proxy.handle.hold(Hold { cutover: 1, attempt: 1, policy: PATIENT, max_wait_ms: 50 }).await.unwrap();
     let error = busy.query_drop("INSERT INTO notes VALUES ('expired')").await.unwrap_err();
     assert!(error.to_string().contains("was not executed"), "{error}");

@@ -15,7 +15,8 @@ const N_MOVES: usize = 10;
 const N_IDLE: usize = 3_000;
 
 pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()> {
-    let (proxy, stop) = (servers.proxy().await?, CancellationToken::new());
+    let proxy = servers.proxy().await?;
+    let stop = CancellationToken::new();
     let mut writers = Vec::new();
     for client in 0..N_WRITERS {
         let opts = proxy.opts(if client % 7 == 0 { tls("app") } else { plain("app") });
@@ -23,8 +24,11 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
     }
     let writers = try_join_all(writers.into_iter().map(async |writer| tokio::spawn(writer).await?));
     let cutovers = async {
-        let (mut side, mut active, mut passive) = (Side::Source, &servers.source, &servers.target);
-        let (count, mut n_passive_rows) = ("SELECT COUNT(*) FROM shop.orders", 0);
+        let mut side = Side::Source;
+        let mut active = &servers.source;
+        let mut passive = &servers.target;
+        let count = "SELECT COUNT(*) FROM shop.orders";
+        let mut n_passive_rows = 0;
         for _ in 0..N_MOVES {
             proxy.handle.prepare(PATIENT);
             proxy.survey().await;

@@ -125,7 +125,8 @@ async fn refusals_are_found_and_short_sessions_are_tried(servers: &Servers, refu
 }
 
 async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
-    let (mirrored, target) = (Mirrored::start(servers).await?, &servers.target);
+    let mirrored = Mirrored::start(servers).await?;
+    let target = &servers.target;
     let is_endless = "user = 'app' AND info LIKE '%endless%'";
     let count = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE {is_endless}");
     // The client's own limit must not replace the mirror's.

@@ -111,7 +111,8 @@ impl Front {
         &self,
         target: Option<login::Server>,
     ) -> Result<(u16, JoinHandle<Result<Identity, Error>>)> {
-        let (front, listener) = (self.clone(), TcpListener::bind("127.0.0.1:0").await?);
+        let front = self.clone();
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let login = tokio::spawn(async move {
             if let Some(target) = &target {

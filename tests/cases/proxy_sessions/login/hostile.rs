@@ -93,7 +93,9 @@ async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
 
 #[tokio::test]
 async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<()> {
-    let (version, capabilities, plugin) = ("8.4.0".into(), CapabilityFlags::all(), Plugin::CachingSha2);
+    let version = "8.4.0".into();
+    let capabilities = CapabilityFlags::all();
+    let plugin = Plugin::CachingSha2;
     let greeting = Greeting {
         version,
         connection_id: 1,
@@ -119,7 +121,8 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let front = Front::at(listener.local_addr()?.port(), ServerTls::Off)?;
         let server = async {
-            let ((mut socket, _), mut received) = (listener.accept().await?, Vec::new());
+            let (mut socket, _) = listener.accept().await?;
+            let mut received = Vec::new();
             socket.write_all(&script.iter().flat_map(|packet| frame(0, packet)).collect::<Vec<_>>()).await?;
             socket.shutdown().await?;
             let _may_be_reset = socket.read_to_end(&mut received).await;

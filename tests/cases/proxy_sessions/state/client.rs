@@ -90,8 +90,11 @@ impl Client {
 
     /// Returns the packets of the response.
     pub(super) fn run(&mut self, payload: &[u8]) -> Result<Vec<Vec<u8>>> {
-        let (request, socket) = (frame(payload, 0), &mut self.sockets[0]);
-        let (mut input, mut output, mut response) = (&request[..], Vec::new(), Vec::<u8>::new());
+        let request = frame(payload, 0);
+        let socket = &mut self.sockets[0];
+        let mut input = &request[..];
+        let mut output = Vec::new();
+        let mut response = Vec::<u8>::new();
         while !input.is_empty() {
             if self.session.on_client(&mut input, &mut output, &|id| id)? == Step::Prelude {
                 finish(self.session.prelude(socket, &mut output))?;
@@ -106,7 +109,8 @@ impl Client {
             ensure!(!self.session.is_idle(), "the session is idle before the response has ended");
             response.extend_from_slice(&self.session.on_server(std::slice::from_mut(last))?);
         }
-        let (mut rest, mut packets) = (&response[..], Vec::new());
+        let mut rest = &response[..];
+        let mut packets = Vec::new();
         while !rest.is_empty() {
             let (sequence, packet) = read_packet(&mut rest)?;
             ensure!(sequence == (payload.len() / MAX_PAYLOAD_BYTES + 1 + packets.len()) as u8, "packets out of order");

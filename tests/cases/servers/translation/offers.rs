@@ -35,17 +35,23 @@ async fn try_all(source: Version, target: Version) -> Result<()> {
     let mut pair = Pair::start(source, target, true).await?;
     pair.sections = "auto-table-copy: false".to_owned();
     let mut run = pair.begin().await?;
-    let (mut n_schemas, mut n_stopped, mut n_ways, mut failures) = (0, 0, 0, Vec::new());
+    let mut n_schemas = 0;
+    let mut n_stopped = 0;
+    let mut n_ways = 0;
+    let mut failures = Vec::new();
     let takes_all = target == Version::TIDB || std::env::var("DM_WAYS").is_ok_and(|it| it == "all");
     let lines = forms::parse(&[include_str!("doubts.txt")]).into_iter().map(|form| form.line);
     for line in
         lines.filter(|line| source == Version::MARIADB_10_11 || !(line.contains("IGNORE") || line.contains("UUID()")))
     {
         // The first error tells how many ways there are.
-        let (form, mut n_taken, mut n_offered) = (Form::parse(line, "t"), 0, 1);
+        let form = Form::parse(line, "t");
+        let mut n_taken = 0;
+        let mut n_offered = 1;
         while n_taken < n_offered && (takes_all || n_taken == 0) {
             n_schemas += 1;
-            let (schema, way) = (format!("s{n_schemas}"), n_ways + n_taken);
+            let schema = format!("s{n_schemas}");
+            let way = n_ways + n_taken;
             (run, n_offered) = Box::pin(go_through(&pair, run, &form, &schema, way)).await.context(line)?;
             if let Err(error) = contents::same((&pair.source, &schema), (&pair.target, &schema)).await {
                 failures.push(format!("{line}, in {schema}: {error:#}"));
@@ -77,13 +83,15 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
         Err(_) => {}
     }
     let failure = run.failure().await?;
-    let (report, position) = (&failure.report, failure.ddl_at.clone().with_context(|| failure.report.to_string())?);
+    let report = &failure.report;
+    let position = failure.ddl_at.clone().with_context(|| failure.report.to_string())?;
     let names_manual = report.message.contains("TiDB cannot") && report.message.contains("https://docs.pingcap.com/");
     ensure!(report.code == 60501 && (names_manual || pair.target.version() != Version::TIDB), "{report}");
     ensure!(report.workaround.contains("dmctl binlog replace <task> '"), "{report}");
     let ways: Vec<&str> = report.workaround.split(" ; or ").collect();
     let (words, commands) = ways[way % ways.len()].split_once(": dmctl ").context("a command")?;
-    let (mut operators, mut copies) = (Vec::new(), Vec::new());
+    let mut operators = Vec::new();
+    let mut copies = Vec::new();
     for command in commands.split(" && dmctl ") {
         let (name, argument) = command.split_once(" <task> ").context("an argument")?;
         let argument = shlex::split(argument).filter(|words| words.len() == 1);

@@ -27,7 +27,8 @@ pub(super) fn translate(
     let context = ParseContext { flavor: capabilities.product.flavor(), version, ..ParseContext::default() };
     let defaults = CharsetDefaults { server: None, utf8mb4: capabilities.charsets.get("utf8mb4").cloned() };
     let schema = SchemaDefaults { charset: None, collation: Some(COLLATION.to_owned()) };
-    let (mut tracker, mut all) = (Tracker::new(true), Vec::new());
+    let mut tracker = Tracker::new(true);
+    let mut all = Vec::new();
     for sql in &form.statements {
         for piece in pieces(sql, &context, "d")?.iter().filter(|it| it.kind().treatment() == Treatment::Ddl) {
             let piece = piece.with_charsets(&defaults, Some(&schema))?;

@@ -33,7 +33,8 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
-    let (recorded, mut wrong) = (fs::read_to_string(RECORDING)?, Vec::new());
+    let recorded = fs::read_to_string(RECORDING)?;
+    let mut wrong = Vec::new();
     for (table, [known, unknown, clauses]) in entries(&recorded) {
         for (plan, seen) in Plan::both(&translator, table, clauses)?.iter().zip([known, unknown]) {
             if (plan.whole.is_none() && !plan.steps.is_empty()) || !plan.is_recorded_as(seen) {
@@ -55,7 +56,9 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
         combinations(&clauses).into_iter().map(move |clauses| (table, clauses))
     };
     let all = tables().into_iter().flat_map(of_table).enumerate().step_by(if records { 1 } else { 25 });
-    let (recorded, mut trials, mut open) = (fs::read_to_string(RECORDING)?, Vec::new(), Vec::new());
+    let recorded = fs::read_to_string(RECORDING)?;
+    let mut trials = Vec::new();
+    let mut open = Vec::new();
     let known: BTreeMap<_, _> =
         entries(&recorded).map(|(table, [known, unknown, clauses])| ((table, clauses), [known, unknown])).collect();
     for (number, (table, clauses)) in all {
@@ -120,7 +123,9 @@ async fn try_cases(
         let written =
             Plan { steps: vec![(format!("ALTER TABLE `t` {clauses}"), 0)], whole: Some(0), is_never_sent: false };
         let Ok(wanted) = written.run(&mut source, table).await?.facts else { continue };
-        let (mut outcomes, mut line, mut faults) = (Vec::new(), String::new(), Vec::new());
+        let mut outcomes = Vec::new();
+        let mut line = String::new();
+        let mut faults = Vec::new();
         for (plan, is_known) in Plan::both(&translator, table, &clauses)?.iter().zip([true, false]) {
             let Outcome { answers, facts } = plan.outcome(&mut tidb, table, &mut outcomes).await?;
             // A step of the fallback may have the same text.
@@ -268,7 +273,8 @@ impl Plan {
         if definition.contains("COMMENT 'has a child'") {
             conn.query_drop("CREATE TABLE child (u INT, FOREIGN KEY (u) REFERENCES t (u))").await?;
         }
-        let (mut answers, mut rest) = (Vec::new(), self.steps.iter());
+        let mut answers = Vec::new();
+        let mut rest = self.steps.iter();
         while let Some((sql, n_fallbacks)) = rest.next() {
             let mut error = conn.query_drop(sql).await.err();
             // TiDB hides its refusal behind this error if another runner has changed a table meanwhile.
@@ -300,7 +306,9 @@ impl Plan {
 
 /// Without clauses that mean nothing in TiDB. Several conversions are one change, and so are several options.
 fn n_changes(piece: &Piece) -> usize {
-    let (mut converts, mut has_options, mut n_others) = (false, false, 0);
+    let mut converts = false;
+    let mut has_options = false;
+    let mut n_others = 0;
     for change in piece.alter_changes() {
         match change {
             Change::ConvertCharset { .. } => converts = true,

@@ -76,12 +76,15 @@ impl Replica {
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
             graph.add(SequenceNumber(n), TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
         }
-        let (mut ends, mut open) = (Vec::new(), vec![(graph, Vec::new(), first)]);
+        let mut ends = Vec::new();
+        let mut open = vec![(graph, Vec::new(), first)];
         while let Some((mut graph, mut sent, rows)) = open.pop() {
             sent.extend(std::iter::from_fn(|| graph.batch(Limit { n_rows: 1, n_bytes: 1 }).pop()));
             ends.extend(sent.is_empty().then_some(rows));
             for index in 0..sent.len() {
-                let (mut graph, mut sent, mut rows) = (graph.clone(), sent.clone(), rows);
+                let mut graph = graph.clone();
+                let mut sent = sent.clone();
+                let mut rows = rows;
                 let committed: SequenceNumber = sent.remove(index);
                 let change = &history[committed.0 as usize];
                 change.write(&mut rows);

@@ -233,7 +233,8 @@ impl Scenario {
     }
 
     pub(super) fn first_target(&self) -> ([Plan; 3], Rows) {
-        let (source, mut target) = (self.first_rows(), Rows::default());
+        let source = self.first_rows();
+        let mut target = Rows::default();
         let mut plans = source.map(|rows| if rows == [None; 2] { Plan::FINISHED } else { Plan::EMPTY });
         if self.is_table_copy() {
             (plans[1], target[0]) = (Plan::FINISHED, source[1]);
@@ -280,7 +281,8 @@ impl Scenario {
             changes.extend(row.filter(|_| rows[table][1 - id].is_none()).map(|up| change(Some((1 - id, up)))));
         }
         let executed = |change: Change| {
-            let (mut rows, mut merged) = (rows, Rows::default());
+            let mut rows = rows;
+            let mut merged = Rows::default();
             change.write(&mut rows);
             cells()
                 .all(|(table, id)| rows[table][id].is_none_or(|up| self.insert(&mut merged, table, id, up).is_ok()))

@@ -47,7 +47,8 @@ impl Rounds {
 
     /// Rule 13. Returns whether the target gets a statement, even one that finds no row.
     fn apply(&self, change: Change, before: Rows, plans: [Plan; 3], rows: &mut Rows) -> Result<bool, &'static str> {
-        let (table, target) = (change.table, self.scenario.target_of(change.table));
+        let table = change.table;
+        let target = self.scenario.target_of(change.table);
         let is_covered = |id, up| {
             plans[table].is_done(self.scenario.chunk_key(table, id, up))
                 || (plans[table].is_replicated() && !self.is(Mutant::SkipsReplicated))

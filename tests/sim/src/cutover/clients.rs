@@ -135,8 +135,10 @@ pub(super) async fn operator(leader: Leader) {
             _ => {
                 let options = options(&direction, is_calm);
                 let servers = proxies::servers(&direction);
-                let (Direction { task, opposite, .. }, term) = (direction, leader.term);
-                let (subtasks, target_address) = (vec![servers.files], servers.target_address);
+                let Direction { task, opposite, .. } = direction;
+                let term = leader.term;
+                let subtasks = vec![servers.files];
+                let target_address = servers.target_address;
                 let begin = BeginCutover { task, opposite, term, options, subtasks, target_address };
                 let begun = leader.propose(Command::BeginCutover(begin)).await;
                 last_cutover = last_cutover.or(begun.as_ref().ok().filter(|_| is_calm).map(|id| id.0));

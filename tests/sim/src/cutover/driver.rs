@@ -37,7 +37,8 @@ pub(super) async fn supervise(leader: Leader, direction: Direction) {
 
 impl Driver<'_> {
     async fn run_steps(&self) {
-        let (mut memory, mut outage_began) = (None, None);
+        let mut memory = None;
+        let mut outage_began = None;
         while let Some(record) = self.record().filter(|it| it.cutover.step.is_some()) {
             let run = Run { leader: self.leader, direction: self.direction, cutover: &record.cutover };
             if record.cutover.step.is_some_and(Step::is_timed) {

@@ -22,7 +22,8 @@ const MAX_RECOVERY: Duration = Duration::from_millis(40);
 pub(super) async fn hold(run: &Run<'_>) -> Result<Event> {
     loop {
         let hold = run.leader.local(|state| state.cutover(&run.cutover.task)?.cutover.hold()).ok_or(Failed)?;
-        let (attempt, order) = (hold.attempt, Order::Hold(hold));
+        let attempt = hold.attempt;
+        let order = Order::Hold(hold);
         if let Ok(held) =
             timeout(Duration::from_millis(hold.policy.max_hold_ms) + REPORT_DELAY, stopped(run, order)).await
         {

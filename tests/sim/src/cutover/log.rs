@@ -109,7 +109,8 @@ pub(super) fn migrate_again(world: &mut World) {
     let forward = world.directions[0].clone();
     let rollback = world.state.cutover_in_force(&forward.opposite).map(|it| &it.cutover);
     if rollback.is_some_and(|it| it.compares() && it.is_settled()) && world.state.task(&forward.task).is_none() {
-        let (rows, offset) = (world.servers[0].rows.clone(), world.servers[0].binlog.len());
+        let rows = world.servers[0].rows.clone();
+        let offset = world.servers[0].binlog.len();
         let target = &mut world.servers[forward.target];
         (target.rows, target.has_triggers, target.checkpoints[0]) = (rows, false, None);
         commit(world, create_task(&forward, offset)).expect("invariant: the task does not exist");
@@ -129,7 +130,8 @@ pub(super) fn create_task(direction: &Direction, offset: usize) -> Command {
 
 fn commit(world: &mut World, command: Command) -> Result<Revision> {
     let metadata = EntryMetadata::new(Revision(world.state.applied().0 + 1), world.wall());
-    let (text, before) = (command.to_string(), world.state.cutovers().cloned().collect::<Vec<_>>());
+    let text = command.to_string();
+    let before = world.state.cutovers().cloned().collect::<Vec<_>>();
     let applied = dm_state::apply(&mut world.state, metadata, command);
     if applied.reply.rejection().is_some() {
         return Err(Failed);

@@ -81,7 +81,8 @@ impl Fault {
 
     /// The faults of a run, and the steps that they are aimed at.
     pub fn with_aims(path: Path) -> (Vec<Self>, Vec<Step>) {
-        let (mut faults, mut aims) = (Vec::from(Self::ALL), Vec::from(Self::AIMS));
+        let mut faults = Vec::from(Self::ALL);
+        let mut aims = Vec::from(Self::AIMS);
         if path == Path::Proxies {
             faults.extend([Self::KillProxy, Self::FreezeProxy, Self::CutProxy]);
             aims.push(Step::Hold);
@@ -118,8 +119,10 @@ fn steps() -> Vec<Step> {
 }
 
 async fn strike(fault: Fault, duration: Duration) {
-    let (now, n_servers) = (runtime::world_time(), world::with(|world| world.servers.len()));
-    let (until, server) = (now + duration, runtime::draw(|rng| rng.usize(..n_servers)));
+    let now = runtime::world_time();
+    let n_servers = world::with(|world| world.servers.len());
+    let until = now + duration;
+    let server = runtime::draw(|rng| rng.usize(..n_servers));
     let (process, is_lost) = world::with(|world| {
         world.note(format!("FAULT {fault:?} in term {} for {duration:.1?}, server {server}", world.term()));
         if matches!(fault, Fault::Isolate | Fault::Partition | Fault::SlowQuorum) {
@@ -189,7 +192,8 @@ async fn black_out() {
 fn elect() {
     let process = runtime::new_process(1000);
     let (term, directions) = world::with(|world| {
-        let (stale, cut_until) = (world.state.clone(), vec![Duration::ZERO; world.servers.len()]);
+        let stale = world.state.clone();
+        let cut_until = vec![Duration::ZERO; world.servers.len()];
         world.masters.push(Master { process, stale, isolated_until: runtime::world_time(), cut_until, is_lost: false });
         world.note(format!("term {} begins", world.term()));
         (world.term(), world.directions.clone())

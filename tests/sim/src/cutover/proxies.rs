@@ -76,7 +76,8 @@ pub(super) fn start() {
 }
 
 pub(super) fn servers(direction: &Direction) -> record::Direction {
-    let (source, file) = (direction.sources[0], ConfigText::new(""));
+    let source = direction.sources[0];
+    let file = ConfigText::new("");
     let files = SubtaskFiles {
         source: source_id(source),
         address: source.to_string(),

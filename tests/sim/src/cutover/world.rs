@@ -187,7 +187,8 @@ impl World {
 
     /// Cuts the leader off from the other masters.
     pub(super) fn isolate_leader(&mut self, duration: Duration) {
-        let (now, leader) = (runtime::world_time(), self.masters.last_mut().expect("invariant: a leader was elected"));
+        let now = runtime::world_time();
+        let leader = self.masters.last_mut().expect("invariant: a leader was elected");
         if leader.isolated_until <= now {
             leader.stale = self.state.clone();
         }

@@ -113,7 +113,8 @@ pub(super) async fn search(leading: Arc<Leading>) {
 /// What a worker's address says. Its form is `w1:8262`.
 pub(super) async fn dial(node: u64, addr: &str) -> Redial {
     let number = addr.trim_start_matches('w').split(':').next().and_then(|number| number.parse().ok());
-    let (me, it) = (Addr::Master(node), Addr::Worker(number.unwrap_or_default()));
+    let me = Addr::Master(node);
+    let it = Addr::Worker(number.unwrap_or_default());
     let dial = async { network::travel(me, it).await && network::travel(it, me).await };
     match timeout(Duration::from_millis(500), dial).await {
         Ok(true) if network::is_listening(it) => Redial::Answered,

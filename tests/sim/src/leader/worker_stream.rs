@@ -151,7 +151,8 @@ async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut In
 }
 
 fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Heartbeat) -> LeaderMessage {
-    let (state, seq) = (leading.service.local(), message.seq);
+    let state = leading.service.local();
+    let seq = message.seq;
     let heartbeat = heartbeat::read(message);
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.lock().insert(report.subtask.clone(), report);
@@ -188,7 +189,9 @@ async fn finish(leading: &Arc<Leading>, stream: &SessionStream, addr: &str, outb
         End::Broken => {
             if leading.sessions.broken(stream, now()) {
                 history::record(Event::Broken { node: leading.service.node, session: stream.session.0 });
-                let (leading, stream, addr) = (Arc::clone(leading), stream.clone(), addr.to_owned());
+                let leading = Arc::clone(leading);
+                let stream = stream.clone();
+                let addr = addr.to_owned();
                 runtime::spawn(async move {
                     for _ in 0..REDIALS {
                         let result = dial(leading.service.node, &addr).await;

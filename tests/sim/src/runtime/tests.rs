@@ -20,7 +20,8 @@ fn a_fast_clock_waits_shorter_and_a_paused_process_waits_longer() {
     let (seen, say) = log();
     let fast = new_process(2000);
     let paused = new_process(1000);
-    let (one, two) = (say.clone(), say);
+    let one = say.clone();
+    let two = say;
     spawn_in(fast, async move {
         sleep(Duration::from_millis(100)).await;
         one("fast");

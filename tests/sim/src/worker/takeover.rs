@@ -29,7 +29,8 @@ pub(super) enum End {
 }
 
 pub(super) async fn run(me: Addr, life: &Life) -> End {
-    let (subtask, epoch) = (life.subtask.clone(), life.epoch);
+    let subtask = life.subtask.clone();
+    let epoch = life.epoch;
     history::record(Event::TakeoverBegan { subtask: subtask.clone(), epoch });
     let claim = Claim {
         cluster_id: ClusterId("sim".to_owned()),

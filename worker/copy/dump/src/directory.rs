@@ -179,7 +179,8 @@ impl Directory {
     async fn last_record(&self) -> Result<Option<Record>, Error> {
         let entries = self.staging.list().await?;
         let Some(last) = entries.iter().rfind(|entry| entry.name.starts_with(RECORD)) else { return Ok(None) };
-        let (file, bytes) = (self.staging.describe(&last.name), self.staging.get(&last.name).await?);
+        let file = self.staging.describe(&last.name);
+        let bytes = self.staging.get(&last.name).await?;
         let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
         match record["format"].as_u64().filter(|format| *format > FORMAT) {
             Some(found) => Err(Error::NewerFormat { file, found, known: FORMAT }),
@@ -210,7 +211,8 @@ impl Directory {
 
     /// The staged files of an attempt, with their final names.
     async fn staged(&self, record: &Record) -> Result<Vec<Entry>, Error> {
-        let (prefix, entries) = (record.prefix(), self.staging.list().await?);
+        let prefix = record.prefix();
+        let entries = self.staging.list().await?;
         let own =
             |it: Entry| Some(Entry { name: it.name.strip_prefix(&prefix)?.strip_suffix(STAGED)?.to_owned(), ..it });
         Ok(entries.into_iter().filter_map(own).collect())

@@ -60,8 +60,11 @@ impl File {
     ) -> Self {
         let mut text = format!("Started dump at: {started_at}\nDM dump format: {FORMAT}\nFLOAT values: exact\n");
         if !location.is_empty() {
-            let (position, gtid) = (&location.position, location.gtid.as_ref().map(ToString::to_string));
-            let (file, offset, gtid) = (&position.file, position.offset, gtid.unwrap_or_default());
+            let position = &location.position;
+            let gtid = location.gtid.as_ref().map(ToString::to_string);
+            let file = &position.file;
+            let offset = position.offset;
+            let gtid = gtid.unwrap_or_default();
             text += &format!("SHOW MASTER STATUS:\n\tLog: {file}\n\tPos: {offset}\n\tGTID:{gtid}\n\n");
         }
         text.extend(manifest.iter().map(|(name, n_rows)| format!("Rows in {name}: {n_rows}\n")));

@@ -136,7 +136,8 @@ impl Contents {
         let formats: BTreeMap<_, _> = self.segments.iter().map(|(name, segment)| (name, &segment.format)).collect();
         let mut losses: BTreeMap<Loss, BTreeSet<&TableName>> = BTreeMap::new();
         for (name, definition) in &self.tables {
-            let (table, Some(format)) = (&definition.table_def, formats.get(name)) else { continue };
+            let table = &definition.table_def;
+            let Some(format) = formats.get(name) else { continue };
             for loss in table.columns.iter().filter_map(|column| Loss::of(table, column, format)) {
                 losses.entry(loss).or_default().insert(name);
             }

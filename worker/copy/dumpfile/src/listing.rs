@@ -48,7 +48,9 @@ impl Listing {
     /// # Errors
     /// A file has an unsupported format or compression, or exists in two formats.
     pub fn new<'a>(files: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
-        let (mut listing, mut views, mut texts) = (Self::default(), BTreeSet::new(), Vec::new());
+        let mut listing = Self::default();
+        let mut views = BTreeSet::new();
+        let mut texts = Vec::new();
         for file in files.into_iter().filter(|file| !file.starts_with('.')) {
             let (name, _) = Compression::split(file);
             match name.rsplit_once('.') {

@@ -51,7 +51,9 @@ impl Metadata {
     /// # Errors
     /// The dump was not finished or has a newer format, or a position is incomplete.
     pub fn parse(file: &str, text: &str) -> Result<Self, Error> {
-        let (mut metadata, mut section, mut offset) = (Self::default(), "", 0);
+        let mut metadata = Self::default();
+        let mut section = "";
+        let mut offset = 0;
         for raw in text.split_inclusive('\n') {
             // mydumper comments the position out by default.
             let line = raw.trim_start_matches('#').trim();
@@ -85,7 +87,8 @@ impl Metadata {
             return if found > FORMAT { Err(FileDefect::NewerFormat { found, known: FORMAT }) } else { Ok(()) };
         }
         let (key, value) = line.split_once([':', '=']).unwrap_or_default();
-        let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().trim_matches(['"', '\'']));
+        let key = key.trim().to_ascii_lowercase();
+        let value = value.trim().trim_matches(['"', '\'']);
         if !OWN.iter().any(|own| section.starts_with(own)) {
             if let ("rows", Ok(n_rows)) = (key.as_str(), value.parse()) {
                 self.n_rows.insert(section.replace(['[', ']', '`', '"'], ""), n_rows);

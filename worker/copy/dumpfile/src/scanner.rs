@@ -89,7 +89,9 @@ pub fn scan(
         time_zone: options.time_zone.clone(),
         ..Format::default()
     };
-    let (input, row, position) = (Input::new(reader, 0, options.limits.clone()), Row::default(), Position::default());
+    let input = Input::new(reader, 0, options.limits.clone());
+    let row = Row::default();
+    let position = Position::default();
     let mut scanner = Scanner { file, options, contents, scope, input, row, session, position, needs_footer: false };
     scanner.run().map_err(|problem| {
         let offset = scanner.input.offset_of(&problem);
@@ -235,7 +237,8 @@ impl<R: Read> Scanner<'_, R> {
 
     /// Ends the run's segment at the current offset, and begins the next one.
     fn split(&mut self, run: &mut Run) -> Result<(), FileDefect> {
-        let (end, crc32) = (self.input.offset(), self.input.take_checksum());
+        let end = self.input.offset();
+        let crc32 = self.input.take_checksum();
         if run.segment.n_rows > 0 {
             self.options.limits.reserve(size_of_val(run.segment.format.columns.as_slice()))?;
             let segment = Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };

@@ -80,7 +80,8 @@ fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), FileDefect> 
 /// backticks, as in all other stored definitions.
 fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     const MISSING: &str = "the end of a statement";
-    let (mut text, mut first_quote) = (Vec::new(), None);
+    let mut text = Vec::new();
+    let mut first_quote = None;
     loop {
         input.copy_while(|byte| !b";'\"`".contains(&byte), &mut text)?;
         let quote = input.byte(MISSING)?;
@@ -197,7 +198,8 @@ fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Ve
 }
 
 fn read_hex(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), FileDefect> {
-    let (mut digits, start) = (Vec::new(), out.len());
+    let mut digits = Vec::new();
+    let start = out.len();
     input.copy_while(|byte| byte.is_ascii_hexdigit(), &mut digits)?;
     out.resize(start + digits.len() / 2, 0);
     hex::decode_to_slice(digits, &mut out[start..]).or_else(|_| input.unexpected("a hexadecimal digit"))

@@ -27,7 +27,8 @@ fn contents(sql: &[u8]) -> Result<Contents, Error> {
 fn load(columns: &str, file: &str, bytes: &[u8], options: &Options) -> Result<Vec<Values>, Error> {
     let (name, table) = contents(format!("CREATE TABLE d.t ({columns});").as_bytes())?.tables.pop_first().unwrap();
     let scope = Scope { database: Some("d".into()), table: Some((name, table.clone())), may_be_empty: false };
-    let (mut found, mut all) = (Contents::default(), Vec::new());
+    let mut found = Contents::default();
+    let mut all = Vec::new();
     scan(file, Trickle(bytes), scope, options, &mut found)?;
     for (_, segment) in found.segments {
         let segment = Segment::decode(&segment.encode()).unwrap();
@@ -92,7 +93,8 @@ fn the_precheck_stops_before_any_part_of_a_dump_fills_the_memory() {
         Vec::from_iter((0..50).map(|n| format!("CREATE TABLE t{n} (a ENUM({members}''));"))).concat(),
     ] {
         let sql = format!("USE d; CREATE TABLE t (a LONGBLOB); {rest}");
-        let (mut unread, options) = (sql.as_bytes(), Options { limits: Limits::of_precheck(), ..Options::default() });
+        let mut unread = sql.as_bytes();
+        let options = Options { limits: Limits::of_precheck(), ..Options::default() };
         let error = scan("d.sql", &mut unread, Scope::default(), &options, &mut Contents::default()).unwrap_err();
         assert!(matches!(error.problem, FileDefect::TooLong(_)) && !unread.is_empty(), "{}: {error}", &rest[..30]);
     }
@@ -239,7 +241,8 @@ proptest! {
         rows in prop::collection::vec((any::<i64>(), prop::option::of(awkward_bytes()), 0..3), 1..20),
         segment_bytes in 1..300_u64,
     ) {
-        let (mut sql, mut csv) = (Vec::new(), b"\"b\",\"n\"\r\n".to_vec());
+        let mut sql = Vec::new();
+        let mut csv = b"\"b\",\"n\"\r\n".to_vec();
         for (idx, (number, blob, style)) in rows.iter().enumerate() {
             sql.extend_from_slice(match style {
                 0 if idx > 0 => &b",\n("[..],

@@ -52,7 +52,8 @@ impl Bound {
     }
 
     pub fn decode(mut bytes: &[u8]) -> Result<Self, Error> {
-        let (mut literals, mut descending) = (LiteralRow::default(), Vec::new());
+        let mut literals = LiteralRow::default();
+        let mut descending = Vec::new();
         while !bytes.is_empty() {
             let (length, rest) = bytes.split_first_chunk::<4>().ok_or(Error::Bound)?;
             let length = u32::from_le_bytes(*length);

@@ -132,7 +132,8 @@ impl Copy {
     /// Gives a statement that was built with [`Verb::Insert`] another verb. If its rows have restored strict SQL mode,
     /// it stays strict.
     pub fn change_verb(&self, sql: &mut Vec<u8>, verb: Verb) {
-        let (old, mut new) = (self.insert(Verb::Insert), self.insert(verb));
+        let old = self.insert(Verb::Insert);
+        let mut new = self.insert(verb);
         if !sql.starts_with(&old) {
             self.mapping.make_strict(&mut new);
         }

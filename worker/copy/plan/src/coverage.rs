@@ -71,7 +71,8 @@ pub fn has_same_key(before: &Table, after: &Table) -> bool {
 /// Beyond [`has_same_key`], an integer may become UNSIGNED. Such an ALTER fails at a negative value, or turns it into 0
 /// without a strict `sql_mode`. That moves no row across a positive bound.
 pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
-    let (key, mut widened) = (ChunkKey::of(before).map(|key| key.columns).unwrap_or_default(), before.clone());
+    let key = ChunkKey::of(before).map(|key| key.columns).unwrap_or_default();
+    let mut widened = before.clone();
     for (column_idx, at) in key.iter().enumerate() {
         // A bound belongs to the range before it. So it may be 0, unless a later column decides between equal values,
         // or the negative values come after it.

@@ -207,7 +207,8 @@ impl Ledger {
             server: server.clone(),
             location: location.clone(),
         };
-        let (mut oldest, mut has_others) = (own(positions.next()?), false);
+        let mut oldest = own(positions.next()?);
+        let mut has_others = false;
         for (server, location) in positions {
             has_others |= !oldest.is_at(server, location);
             if !oldest.is_reached(server, location) {

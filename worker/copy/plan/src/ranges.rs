@@ -142,7 +142,8 @@ impl<'a> Ranges<'a> {
     fn split(&mut self, range: Range, n_rows: u64) {
         let n_parts = n_rows.div_ceil(self.cell_rows()).clamp(2, Self::MAX_PARTS).min(range.width());
         let guess = n_rows / n_parts.max(1);
-        let (n, width) = (i128::from(n_parts), range.high.saturating_sub(range.low).saturating_add(1));
+        let n = i128::from(n_parts);
+        let width = range.high.saturating_sub(range.low).saturating_add(1);
         // The k-th bound lies at low + width·k/n, which spreads the remainder evenly.
         let high_of = |k: i128| range.low - 1 + (width / n) * k + (width % n) * k / n;
         for k in (1..=n).rev() {

@@ -83,7 +83,8 @@ impl SecondaryIndexes {
     /// It also drops and adds the existing indexes that follow a missing one. That restores their order, which breaks
     /// ties in the optimizer. The server recognizes them as unchanged and does not rebuild them.
     pub fn add_to(&self, table: &TableName, now: &Self) -> Option<AddIndexes> {
-        let (mut clauses, mut names) = (Vec::new(), Vec::new());
+        let mut clauses = Vec::new();
+        let mut names = Vec::new();
         for index in &self.indexes {
             if index.is_missing_in(&now.table_def) {
                 clauses.push(format!("ADD {}", index.sql));

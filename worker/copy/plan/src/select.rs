@@ -79,7 +79,9 @@ pub(super) fn nth_key(
 /// index mixes ASC and DESC.
 pub(super) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, chunk: &Chunk, n_equal: usize) -> Vec<u8> {
     let columns = key_columns(table, key);
-    let (list, all, hint) = (key_list(table, key).join(","), columns.join(","), force_index(table, key));
+    let list = key_list(table, key).join(",");
+    let all = columns.join(",");
+    let hint = force_index(table, key);
     let mut sql = format!("SELECT {list} FROM (SELECT {all} FROM {name}{hint}").into_bytes();
     let values = chunk.lower.iter().flat_map(|bound| bound.literals.iter());
     let equal = columns.iter().zip(values).map(|(column, value)| [column.as_bytes(), b"=", value].concat());

@@ -159,7 +159,8 @@ fn lossless(table: &Table, column: &Column, kind: TextKind, name: String) -> Str
     };
     let is_text = kind == TextKind::Text && column.data_type.has_charset();
     let Some(charset) = name_of(table, column).filter(|_| is_text).filter(may_lose_bytes) else { return name };
-    let (bytes, utf8) = (format!("CAST({name} AS BINARY)"), format!("CONVERT({name} USING utf8mb4)"));
+    let bytes = format!("CAST({name} AS BINARY)");
+    let utf8 = format!("CONVERT({name} USING utf8mb4)");
     format!(
         "IF(CAST(CONVERT({utf8} USING {charset}) AS BINARY)={bytes},CAST({utf8} AS BINARY),CONCAT(x'{RAW_MARK:X}',{bytes}))"
     )

@@ -58,7 +58,8 @@ impl Jobs {
             return Next::Wait;
         }
         while let Some(job) = jobs.pop_front() {
-            let (name, table) = (&job.row.table, &round.tables[&job.row.table]);
+            let name = &job.row.table;
+            let table = &round.tables[&job.row.table];
             let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !round.ledger.lock().is_done(it)));
             let is_begun = |last: &TableName| table.one_view.is_some() && table.one_view == round.tables[last].one_view;
             let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);

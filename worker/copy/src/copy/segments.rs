@@ -34,7 +34,8 @@ struct SegmentJob {
 impl SegmentQueue {
     pub(in super::super) fn new(storage: Storage, mut chunks: Vec<(ChunkRow, Segment)>) -> Self {
         chunks.sort_by(|(_, a), (_, b)| (&a.file, a.offset).cmp(&(&b.file, b.offset)));
-        let (mut jobs, mut handed_on) = (VecDeque::<SegmentJob>::new(), None);
+        let mut jobs = VecDeque::<SegmentJob>::new();
+        let mut handed_on = None;
         for (row, segment) in chunks {
             let (next, receiver) = oneshot::channel();
             let is_same_file = jobs.back().is_some_and(|job| job.segment.file == segment.file);
@@ -108,7 +109,8 @@ async fn send_rows(
         rows.next_row()?;
         consume_budget().await;
     }
-    let (limiter, mut open) = (&round.cell.throttle().copy, OpenBatch::default());
+    let limiter = &round.cell.throttle().copy;
+    let mut open = OpenBatch::default();
     let mut pacer = limiter.pacer();
     while let Some(mut values) = rows.next_row()? {
         // The direct copy selects the key a second time, for its checkpoint.

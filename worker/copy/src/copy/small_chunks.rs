@@ -112,7 +112,8 @@ impl<'a> SmallChunks<'a> {
         if self.held.is_empty() {
             return WriteEnd::Complete;
         }
-        let (mut statements, mut rows) = (Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut rows = Vec::new();
         for (job, _, batch) in &self.held {
             statements.extend_from_slice(&batch.statements);
             rows.extend(job.split_from.clone());

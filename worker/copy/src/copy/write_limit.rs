@@ -96,8 +96,10 @@ impl WriteLimit {
 impl Turn<'_> {
     /// Reports the commit to the controller.
     pub(super) fn committed(self, n_rows: u64) {
-        let (mut state, n_rows) = (self.limit.state.lock(), usize::try_from(n_rows).unwrap_or(0));
-        let (before, n_running) = (state.concurrency.limit(), state.n_running);
+        let mut state = self.limit.state.lock();
+        let n_rows = usize::try_from(n_rows).unwrap_or(0);
+        let before = state.concurrency.limit();
+        let n_running = state.n_running;
         state.concurrency.on_committed(self.limit.now(), self.pair, n_rows, n_running);
         state.warm.insert(self.pair);
         let n_writers = state.concurrency.limit();

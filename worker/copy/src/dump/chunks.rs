@@ -139,14 +139,17 @@ impl ChunkQueue {
         mut pages: Pages<'_>,
         reader: &mut Conn,
     ) -> Result<u64, Error> {
-        let (name, head) = (&table.source.entry.name, table.dump.insert());
+        let name = &table.source.entry.name;
+        let head = table.dump.insert();
         let unreadable = |error: mysql_async::Error| match error_number::number(&error) {
             // ER_TABLE_DEF_CHANGED, ER_NO_SUCH_TABLE
             Some(1412 | 1146) => Error::Altered { table: name.clone() },
             Some(_) | None => Error::Read(error),
         };
         let mut inserts = Inserts::new(&head, self.files.statement_bytes);
-        let (mut n_rows, mut n_parts, mut text) = (0, 0, Vec::new());
+        let mut n_rows = 0;
+        let mut n_parts = 0;
+        let mut text = Vec::new();
         let invalid = |error| Error::of_row(name, chunk_idx as u32, error);
         while let Some(select) = pages.next_select().await {
             let mut rows = reader.query_iter(select).await.map_err(unreadable)?;

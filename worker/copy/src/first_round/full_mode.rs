@@ -11,7 +11,8 @@ use crate::Round;
 impl Round<'_> {
     /// Why the task keeps one view. Replication would begin at `start`, which is empty before the first row.
     pub(crate) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
-        let (Ownership { config, source, takeover, .. }, ledger) = (self.ownership, self.ledger().clone());
+        let Ownership { config, source, takeover, .. } = self.ownership;
+        let ledger = self.ledger().clone();
         let facts = &source.facts;
         if !check::full_row_logging(facts).is_empty() {
             return Ok(Some("the source has no binlog with full row images"));

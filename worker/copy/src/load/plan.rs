@@ -47,7 +47,8 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     if run.ledger().has_copied_rows() {
         return Ok(());
     }
-    let (ownership, n_threads) = (run.ownership, run.options.n_readers);
+    let ownership = run.ownership;
+    let n_threads = run.options.n_readers;
     let inspection = tokio::select! {
         biased;
         () = run.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
@@ -85,7 +86,8 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
     let chunks = super::segments(&ledger)?;
     let mut tables = super::route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
     tables.retain(|name, _| !ledger.is_done(name));
-    let (mut to, mut writer) = (run.target_conn().await?, run.writer(0)?);
+    let mut to = run.target_conn().await?;
+    let mut writer = run.writer(0)?;
     let found = target::inspect(&mut to, tables.values().map(|it| &it.target.table).collect()).await?;
     for (name, routed) in &tables {
         let there = found.get(&routed.target.table);
@@ -108,7 +110,8 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
 
 /// Inspects the dump, and shows the progress in the status.
 async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Inspection, Error> {
-    let (dump, mut inspection) = (Dump::open(&ownership.config, n_threads, Limits::default()).await?, Inspection::default());
+    let dump = Dump::open(&ownership.config, n_threads, Limits::default()).await?;
+    let mut inspection = Inspection::default();
     let report = async {
         loop {
             show(&ownership.context.cell, LoadView { dump_check: Some(dump.progress()), ..LoadView::default() });
@@ -143,9 +146,11 @@ async fn inspect_targets(
     tables: &BTreeMap<TableName, RoutedTable>,
 ) -> Result<BTreeMap<TableName, PlannedTable>, Error> {
     let targets: BTreeSet<&TableName> = tables.values().map(|routed| &routed.target.table).collect();
-    let (found, mut known) = (target::inspect(to, targets).await?, BTreeMap::new());
+    let found = target::inspect(to, targets).await?;
+    let mut known = BTreeMap::new();
     for (name, definition) in &contents.tables {
-        let (routed, table_def) = (&tables[name], definition.table_def.clone());
+        let routed = &tables[name];
+        let table_def = definition.table_def.clone();
         let found_empty = found.get(&routed.target.table).is_none_or(|it| !it.has_rows);
         if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });

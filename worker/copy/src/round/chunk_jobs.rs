@@ -53,7 +53,8 @@ impl Round<'_> {
             let probe = if is_resumed { Probe::new(name, table_def) } else { None };
             let last_stored = self.ledger().chunks(name).map(|row| row.chunk).max();
             let mut last_number = jobs.iter().map(|job| job.row.chunk).chain(last_stored).max().unwrap_or(0);
-            let (mut ordered, mut unscanned) = (Pieces::default(), BTreeSet::new());
+            let mut ordered = Pieces::default();
+            let mut unscanned = BTreeSet::new();
             for job in jobs {
                 // It reads only exchanged partitions again, whereas a query for a bound would scan all of them.
                 if job.row.partitions.is_some() {

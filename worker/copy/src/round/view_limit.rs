@@ -48,7 +48,8 @@ pub(crate) async fn wait_for_filtered(round: &CopyRound, mut tables: Vec<&TableN
 /// Returns once the history list is longer by `limit` than its minimum since the call. Never returns if the server
 /// does not show the length.
 async fn history_growth(source: &Connector, limit: u64) {
-    let (mut conn, mut shortest) = (None, u64::MAX);
+    let mut conn = None;
+    let mut shortest = u64::MAX;
     loop {
         match history_length(source, &mut conn).await {
             Some(length) if length.saturating_sub(shortest) >= limit => return,

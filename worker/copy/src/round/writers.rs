@@ -15,7 +15,8 @@ const BYTES_PER_WRITER: u64 = 1 << 20;
 /// One applier for each pair that may come to copy some of `n_chunks`, which have about `n_bytes`. An applier
 /// connects when it first writes.
 pub(crate) async fn provide(round: &mut Round<'_>, n_chunks: usize, n_bytes: u64) -> Result<Vec<Writer>, EarlyEnd> {
-    let (n_min, n_max) = (*round.options.n_writers.start(), *round.options.n_writers.end());
+    let n_min = *round.options.n_writers.start();
+    let n_max = *round.options.n_writers.end();
     let n_wanted = usize::try_from(n_bytes / BYTES_PER_WRITER).unwrap_or(n_max).clamp(n_min, n_max).min(n_chunks);
     // A repair that is given up closes only its own stream, so it must not write through another.
     let n_further = if round.kind == RoundKind::Repair { 0 } else { n_wanted.saturating_sub(round.rows.len()) };
@@ -29,7 +30,8 @@ async fn further(round: &mut Round<'_>, n_writers: usize) -> Result<Vec<Writer>,
         return Ok(Vec::new());
     }
     let ownership = round.ownership;
-    let (target, slicing) = (&ownership.target, ownership.takeover.taken.resume.slicing);
+    let target = &ownership.target;
+    let slicing = ownership.takeover.taken.resume.slicing;
     let first = round.rows.iter().filter(|row| row.stream == StreamId::COPY).count();
     let appliers = first..first + n_writers;
     let n_rows = u16::try_from(appliers.end).expect("invariant: the number of writers is capped");

@@ -79,10 +79,12 @@ impl Shard<'_> {
         let create_sql = ownership.rules.ignored_columns.create_sql(table, create_sql)?;
         let piece = translated(ownership, &create_sql, table)?;
         let Body::CreateTable(create) = &piece.statement().body else { return Ok(Vec::new()) };
-        let (mut additions, mut position) = (Vec::new(), "FIRST".to_owned());
+        let mut additions = Vec::new();
+        let mut position = "FIRST".to_owned();
         for element in &create.elements {
             let Element::Column(def) = element else { continue };
-            let (name, quoted) = (&def.column.name, quote_identifier(&def.column.name));
+            let name = &def.column.name;
+            let quoted = quote_identifier(&def.column.name);
             if self.table_def.column(name).is_some_and(|(_, column)| self.is_missing(column)) {
                 let written = piece.written_column(def);
                 additions

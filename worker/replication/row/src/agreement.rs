@@ -31,7 +31,8 @@ pub enum Agreement {
 impl Agreement {
     /// For two full collation names. `None` if the target merges no strings that the source distinguishes.
     pub fn of(source: &str, target: &str) -> Option<Self> {
-        let ((charset, own), (other_charset, other)) = (source.split_once('_')?, target.split_once('_')?);
+        let (charset, own) = source.split_once('_')?;
+        let (other_charset, other) = target.split_once('_')?;
         if is_no_pad(own) && !is_no_pad(other) {
             return Some(Self::Identical);
         }

@@ -95,7 +95,8 @@ impl Cascades {
         held: impl Fn(&Link) -> HeldRows,
         is_chunk_key: impl Fn(&Link, &str) -> bool,
     ) -> Result<Reach, Undecidable> {
-        let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
+        let mut reach = Reach::default();
+        let mut seen = BTreeSet::new();
         // The parent's key comes from the row event, so the target does not need its row.
         let mut next = vec![(parent.clone(), action.clone(), HeldRows::All)];
         while let Some((parent, action, of_parent)) = next.pop() {

@@ -251,7 +251,8 @@ fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyCompone
 /// Chooses the normalization. If the target converts or rounds the value, distinct source values may become equal
 /// there, so the result is `Uncertain`.
 fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
-    let (from, to) = (KeyClass::of(&source.data_type), KeyClass::of(&target.data_type));
+    let from = KeyClass::of(&source.data_type);
+    let to = KeyClass::of(&target.data_type);
     let exact = match (&source.data_type, &target.data_type) {
         (DataType::Decimal { scale: from, .. }, DataType::Decimal { scale: to, .. }) => from <= to,
         (DataType::Decimal { scale, .. }, _) => *scale == 0,

@@ -533,7 +533,8 @@ impl TableDefs {
             true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
             false => self.table(table).cloned(),
         };
-        let (table_def, tool_table) = (table_def.map(Arc::new), self.tool_tables.get(table).cloned());
+        let table_def = table_def.map(Arc::new);
+        let tool_table = self.tool_tables.get(table).cloned();
         let existence = match table_def.is_some() || tool_table.is_some() {
             true => Existence::Exists,
             false if self.with_rows_left.contains(table) => Existence::RowsLeft,

@@ -170,7 +170,9 @@ mod tests {
     /// The table maps of a binlog that a real server wrote.
     fn table_maps(flavor: Flavor, file: &[u8]) -> Vec<std::sync::Arc<dm_binlog::MappedTable>> {
         let mut rest = &file[frame::FILE_MAGIC.len()..];
-        let (mut decoder, mut tables, mut maps) = (Decoder::new(flavor), Tables::new(), Vec::new());
+        let mut decoder = Decoder::new(flavor);
+        let mut tables = Tables::new();
+        let mut maps = Vec::new();
         while let Some(len) = frame::event_len(rest).unwrap() {
             if rest.len() < len {
                 break;

@@ -19,7 +19,8 @@ pub struct Views {
 impl Views {
     /// `objects`: each name in the source, with `true` for a view.
     pub fn new(objects: impl Iterator<Item = (TableName, bool)>) -> Self {
-        let (mut views, mut others) = (BTreeSet::new(), BTreeSet::new());
+        let mut views = BTreeSet::new();
+        let mut others = BTreeSet::new();
         for (name, is_view) in objects {
             let names = if is_view { &mut views } else { &mut others };
             names.insert(name);

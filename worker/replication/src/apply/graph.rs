@@ -347,7 +347,8 @@ mod tests {
     #[test]
     fn a_definition_change_waits_for_its_users_and_later_users_wait_for_it() {
         let mut graph = Graph::default();
-        let (a, b) = (Resource(0), Resource(1));
+        let a = Resource(0);
+        let b = Resource(1);
         graph.add(transaction(1), ONE_ROW, vec![1], vec![(a, Access::Shared)]);
         graph.add(transaction(2), ONE_ROW, vec![2], vec![(b, Access::Shared)]);
         graph.add(transaction(3), TransactionLoad::Solo, vec![], vec![(a, Access::Exclusive)]);

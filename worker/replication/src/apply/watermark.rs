@@ -109,7 +109,8 @@ pub struct Watermark {
 impl Watermark {
     /// Everything up to `low_watermark` is committed, and reading resumes at `location`.
     pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
-        let (pending, committed) = (BTreeMap::new(), BTreeMap::new());
+        let pending = BTreeMap::new();
+        let committed = BTreeMap::new();
         Self {
             low_watermark,
             location,
@@ -267,7 +268,8 @@ impl Watermark {
     #[cfg(test)]
     fn break_rules(&mut self) {
         use crate::mutants::{Mutant, is};
-        let (position, src_ts) = (self.location.position.clone(), None);
+        let position = self.location.position.clone();
+        let src_ts = None;
         if is(Mutant::LowPassesPending)
             && let Some((_, run)) = self.committed.pop_last()
         {

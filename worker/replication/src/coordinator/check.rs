@@ -141,7 +141,8 @@ impl Coordinator {
         now: UnixMillis,
     ) -> Option<CheckStep> {
         for table in self.tables_to_check().into_keys() {
-            let (target, version) = (self.target_of(&table), self.version_of(&table)?);
+            let target = self.target_of(&table);
+            let version = self.version_of(&table)?;
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
             // If the table cannot be repaired, an operator decides; `table resume` accepts the target's values.
             let state = self.rows.get(&table).map(|row| &row.reason.state);

@@ -150,7 +150,8 @@ impl Coordinator {
     pub fn copy_failed(&mut self, fk_group: &[TableName], error: &Report, now: UnixMillis) {
         self.revision += 1;
         for table in fk_group.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
-            let (attempts, is_refusal) = (self.copies.entry(table.clone()).or_default(), error.code == Error::ROWS);
+            let attempts = self.copies.entry(table.clone()).or_default();
+            let is_refusal = error.code == Error::ROWS;
             attempts.n_failures = attempts.n_failures.saturating_add(1);
             attempts.n_refusals += u32::from(is_refusal);
             let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES { Retry::Never } else { error.retry };
@@ -175,8 +176,8 @@ impl Coordinator {
             if !matches!(membership, JoinState::Joining { table_def: asked, .. } | JoinState::Rejected { table_def: asked, .. } if *asked == table_def)
             {
                 // The lock remembers the numbers that have passed, so each try has a new one.
-                let (number, reason) =
-                    (now.0.unsigned_abs(), "it waits for the answer of the shard-DDL lock".to_owned());
+                let number = now.0.unsigned_abs();
+                let reason = "it waits for the answer of the shard-DDL lock".to_owned();
                 *membership = JoinState::Joining { table_def, number, reason };
             }
         }
@@ -192,7 +193,8 @@ impl Coordinator {
                 JoinState::Joined(table_def) => (table_def, None),
             };
             let own = self.config.ignored_columns.of(table).table(own);
-            let (after, since) = (own.hash(), row.reason.since);
+            let after = own.hash();
+            let since = row.reason.since;
             report.table_defs.insert(after.clone(), own.into_owned());
             let (table_def, state) = match number {
                 Some(number) => (

@@ -19,7 +19,8 @@ impl Coordinator {
     /// A table's `progress` is the set of its committed transactions. `resumed` lists what a stream had already
     /// committed out of order before it was restarted.
     pub fn returned(&self, stream: StreamId, main: &ReaderPause, catch_up: &ReaderPause) -> Option<Vec<TableStream>> {
-        let (here, there) = (&main.point, &catch_up.point);
+        let here = &main.point;
+        let there = &catch_up.point;
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
         let is_same_position = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
         let has_nothing_later = main.resumed.last().max(catch_up.resumed.last()) <= Some(here.number);

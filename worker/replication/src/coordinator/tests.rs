@@ -70,7 +70,8 @@ fn failure<'a>(report: &'a Report, table: &str, kind: RefusalKind) -> StreamFail
 
 #[test]
 fn the_task_says_whether_a_refusal_suspends_its_table() {
-    let (mut core, report) = (coordinator(Vec::new()), report());
+    let mut core = coordinator(Vec::new());
+    let report = report();
     let suspended = Reaction::Suspend { tables: vec![name("a")], state: refused() };
     for kind in [RefusalKind::Row, RefusalKind::DuplicateKey, RefusalKind::Ddl] {
         for (suspends_at_row, suspends_at_ddl) in [(true, false), (false, true)] {
@@ -85,7 +86,8 @@ fn the_task_says_whether_a_refusal_suspends_its_table() {
 fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
     let [one, other] = StreamId::CATCH_UP;
     let rows = vec![row("a", TableState::Applied(one), &[]), row("b", TableState::Applied(other), &[])];
-    let (mut core, report) = (coordinator(rows), report());
+    let mut core = coordinator(rows);
+    let report = report();
     let of = |stream| StreamFailure { stream, refused: None, ..failure(&report, "a", RefusalKind::Row) };
     assert_eq!(core.on_failure(of(StreamId::MAIN), NOW), Reaction::Fail);
     assert_eq!(core.on_failure(of(one), NOW), Reaction::Suspend { tables: vec![name("a")], state: refused() });
@@ -93,7 +95,8 @@ fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
 
 #[test]
 fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
-    let ([one, other], report) = (StreamId::CATCH_UP, report());
+    let [one, other] = StreamId::CATCH_UP;
+    let report = report();
     let react =
         |stream, kind, rows| coordinator(rows).on_failure(StreamFailure { stream, ..failure(&report, "a", kind) }, NOW);
     let follow = Reaction::Follow { tables: vec![name("a")], partners: vec![name("b")] };
@@ -110,7 +113,8 @@ fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
 
 #[test]
 fn a_row_of_a_shard_is_tried_again() {
-    let (mut core, report) = (coordinator(Vec::new()), report());
+    let mut core = coordinator(Vec::new());
+    let report = report();
     assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Ddl), NOW), Reaction::Fail);
     for wanted in [Reaction::Restart, Reaction::Restart, Reaction::Restart, Reaction::Fail] {
         assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Row), NOW), wanted);
@@ -126,7 +130,8 @@ fn a_row_of_a_shard_is_tried_again() {
 
 #[test]
 fn a_duplicate_key_that_stays_is_a_refused_row() {
-    let ([stream, other], report) = (StreamId::CATCH_UP, report());
+    let [stream, other] = StreamId::CATCH_UP;
+    let report = report();
     for (suspends_at_row, of_m2, stops) in
         [(false, StreamId::MAIN, true), (true, StreamId::MAIN, false), (false, other, false)]
     {
@@ -143,7 +148,8 @@ fn a_duplicate_key_that_stays_is_a_refused_row() {
 
 #[test]
 fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
-    let (mut core, fk_group) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
+    let mut core = coordinator(vec![row("child", TO_COPY, &[])]);
+    let fk_group = vec![name("child"), name("parent")];
     assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
     assert_eq!(core.copy_planner().copy_step(Some(&[name("a")]), NOW), None);
@@ -170,8 +176,8 @@ fn automatic_copies_wait_during_an_upgrade_and_then_know_of_each_other() {
 
 #[test]
 fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
-    let (table, main) =
-        (name("m1"), Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None });
+    let table = name("m1");
+    let main = Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None };
     let repair = TableState::Copy { can_resume: false, is_added: false, is_repair: true };
     for (state, rows, is_given_up) in [
         (TO_COPY, TargetRows::Partial, true),
@@ -195,19 +201,22 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
 #[test]
 fn no_table_is_copied_into_a_schema_that_is_detached() {
     let step = |rows| coordinator(rows).copy_planner().copy_step(None, NOW);
-    let (new, other) = (row("new", TO_COPY, &[""]), TableName::new("other", "t"));
+    let new = row("new", TO_COPY, &[""]);
+    let other = TableName::new("other", "t");
     assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
     let beside = TableStream { table: other.clone(), ..row("t", TO_COPY, &[]) };
     assert_eq!(step(vec![row("", refused(), &[]), new.clone(), beside]), Some(CopyStep::Start(vec![other])));
     // An operator gives up the DDLs of the schema.
-    let (schema, old) = (row("", TO_COPY, &[]), row("old", refused(), &[]));
+    let schema = row("", TO_COPY, &[]);
+    let old = row("old", refused(), &[]);
     assert_eq!(step(vec![schema.clone(), new.clone(), old]), Some(CopyStep::Mark(vec![name("old")])));
     assert_eq!(step(vec![schema, new]), Some(CopyStep::GiveUp(name(""))));
 }
 
 #[test]
 fn tables_wait_for_their_schema_and_it_waits_only_for_those_that_it_drops() {
-    let (new, like) = (row("new", TableState::Ready, &["", "like"]), row("like", TableState::Ready, &[]));
+    let new = row("new", TableState::Ready, &["", "like"]);
+    let like = row("like", TableState::Ready, &[]);
     let schema = |partners| row("", TableState::Ready, partners);
     assert_eq!(held_back(vec![schema(&["a"]), row("a", refused(), &[]), new.clone(), like]), "<a like<a new<a");
     assert_eq!(held_back(vec![schema(&[]), new, row("like", refused(), &[])]), "new<like");
@@ -250,7 +259,8 @@ fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
 #[test]
 fn a_table_that_is_marked_for_copy_holds_back_its_fk_group_but_others_only_at_their_ddl() {
     let require_copy = |table, partners| row(table, TableState::NeedsCopy(String::new()), partners);
-    let (shard, child) = (require_copy("m2", &["m1", "m2"]), require_copy("child", &["parent"]));
+    let shard = require_copy("m2", &["m1", "m2"]);
+    let child = require_copy("child", &["parent"]);
     assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
     assert_eq!(held_back(vec![shard, row("m1", TableState::AtMultiTableDdl, &["m1", "m2"])]), "m1<m2");
     assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
@@ -258,7 +268,8 @@ fn a_table_that_is_marked_for_copy_holds_back_its_fk_group_but_others_only_at_th
 
 #[test]
 fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
-    let (number, after) = (SequenceNumber(7), table_def("CREATE TABLE t (id INT)"));
+    let number = SequenceNumber(7);
+    let after = table_def("CREATE TABLE t (id INT)");
     let (statements, session, start, end, transaction_start) = Default::default();
     let ddl = ShardDdl { number, statements, session, before: None, after, start, end, transaction_start };
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
@@ -270,7 +281,9 @@ fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
 }
 
 fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {
-    let (number, statement, tables) = (SequenceNumber(7), "ALTER".to_owned(), vec![name(table)]);
+    let number = SequenceNumber(7);
+    let statement = "ALTER".to_owned();
+    let tables = vec![name(table)];
     [LongDdl { number, statement, tables, stops_reading: false, holds_back_others }]
 }
 

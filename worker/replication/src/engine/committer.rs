@@ -258,7 +258,8 @@ impl Committer {
 
     /// The oldest uncommitted transaction, and how many unsent ones are ready and not ready.
     pub(super) fn queues(&self) -> (Option<SequenceNumber>, usize, usize) {
-        let (n_unsent, n_ready) = (self.transactions.len() + self.postponed.len(), self.graph.ready.len());
+        let n_unsent = self.transactions.len() + self.postponed.len();
+        let n_ready = self.graph.ready.len();
         (self.graph.nodes.keys().next().copied(), n_ready, n_unsent.saturating_sub(n_ready))
     }
 
@@ -274,7 +275,8 @@ impl Committer {
     pub(super) fn validate(&self) -> Result<(), String> {
         self.graph.validate()?;
         self.appliers.validate()?;
-        let (watermark, reached) = (&self.watermark, self.appliers.reached());
+        let watermark = &self.watermark;
+        let reached = self.appliers.reached();
         if reached.low_watermark > watermark.low_watermark() {
             return Err(format!(
                 "transaction {} is reported, {} is committed",

@@ -249,7 +249,8 @@ mod tests {
             let mut binlog = Binlog::new(Shape::MariaDb);
             binlog.end = from;
             binlog.statement("d", "ALTER TABLE t MODIFY a INT AFTER b");
-            let (from, end) = (BinlogPosition::new(FILE, from), BinlogPosition::new(FILE, binlog.end));
+            let from = BinlogPosition::new(FILE, from);
+            let end = BinlogPosition::new(FILE, binlog.end);
             // By position, and by GTID.
             for opened_at in [from.clone(), BinlogPosition::new(FILE, 4)] {
                 let mut ahead = LookAhead::new(Arc::new(config(Shape::MariaDb)), from.clone(), end.clone());

@@ -101,7 +101,8 @@ impl Engine {
     /// The state of the queues, for `explain`. The driver adds what only it knows: the times, and whether binlog events
     /// are waiting.
     pub fn probe(&self) -> Probe {
-        let (appliers, (oldest, n_ready, n_dependent)) = (self.committer.appliers(), self.committer.queues());
+        let appliers = self.committer.appliers();
+        let (oldest, n_ready, n_dependent) = self.committer.queues();
         Probe {
             reader: match self.blocked_on() {
                 None => ReaderState::Starved,
@@ -128,7 +129,8 @@ impl Engine {
     }
 
     pub fn status(&self) -> Status {
-        let (watermark, appliers) = (self.committer.watermark(), self.committer.appliers());
+        let watermark = self.committer.watermark();
+        let appliers = self.committer.appliers();
         Status {
             counters: self.counters(),
             read: self.stream_location().clone(),

@@ -405,7 +405,8 @@ fn the_progress_of_other_subtasks_alone_is_not_written_down() {
             script.log.contains("idle low_watermark 2")
         })
     };
-    let (echo, filtered) = (("dm_meta", "dm_applier_progress"), ("mysql", "user"));
+    let echo = ("dm_meta", "dm_applier_progress");
+    let filtered = ("mysql", "user");
     assert_eq!(writes_progress(&[echo, echo]), [false, true]);
     assert_eq!(writes_progress(&[filtered, echo]), [true, false]);
     assert_eq!(writes_progress(&[echo, filtered]), [true, false]);
@@ -504,7 +505,8 @@ fn statements_on_tables_that_are_not_replicated_are_passed() {
 
 /// The result of reading three inserts of the domain 0 from a replica.
 fn on_replica(change: impl Fn(&mut Config, &mut Start)) -> Result<(), u32> {
-    let (mut binlog, mut config) = (Binlog::new(Shape::MariaDb), config(Shape::MariaDb));
+    let mut binlog = Binlog::new(Shape::MariaDb);
+    let mut config = config(Shape::MariaDb);
     (1..=3).for_each(|id| one_insert(&mut binlog, &t(), id));
     let mut start = start(Shape::MariaDb, &config);
     start.resume.source_uuid = "primary".to_owned();

@@ -39,7 +39,8 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
 pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
     const MAX_TOKENS: usize = 100;
     let tokens = lex(sql, &ParseContext { tidb_comments: false, ..*context }).unwrap_or_default().tokens;
-    let (mut out, mut end) = (String::new(), None);
+    let mut out = String::new();
+    let mut end = None;
     for Token { kind, span, .. } in tokens.iter().take(MAX_TOKENS) {
         out.extend(end.replace(span.end).filter(|end| *end < span.start).map(|_| ' '));
         out.push_str(if matches!(kind, TokenKind::Text | TokenKind::Number) {
@@ -55,7 +56,9 @@ pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
 /// For charsets in which the second byte of a character may be a backslash or a backtick, and for gb2312, which is
 /// decoded as gbk.
 fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode) -> (String, bool) {
-    let (mut text, mut is_valid, mut is_escaped) = (String::with_capacity(sql.len()), true, false);
+    let mut text = String::with_capacity(sql.len());
+    let mut is_valid = true;
+    let mut is_escaped = false;
     // A backslash escapes one byte, even the first one of a character.
     while let Some((bytes, rest)) = sql.split_at_checked(if is_escaped { 1 } else { character_len(name, sql) }) {
         let decoded = if bytes.is_ascii() { Charset::Utf8 } else { charset }.decode(bytes);

@@ -240,7 +240,8 @@ mod tests {
 
     #[test]
     fn memory_is_counted() {
-        let (a, b) = (Xid::new(b"a", b"", 1), Xid::new(b"b", b"", 1));
+        let a = Xid::new(b"a", b"", 1);
+        let b = Xid::new(b"b", b"", 1);
         let mut prepared = PreparedTransactions::new(vec![(a.clone(), vec![0; 10]), (b.clone(), vec![0; 5])]);
         prepared.insert(a.clone(), Arc::from([0_u8; 3]));
         assert_eq!((prepared.len(), prepared.n_bytes()), (2, 8));

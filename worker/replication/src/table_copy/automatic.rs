@@ -81,7 +81,8 @@ impl AutoCopy {
         } else {
             found.target.and_then(|there| self.own_part(config, due, found.source, there))
         };
-        let (table, target) = (due.row.table.clone(), due.target.table.clone());
+        let table = due.row.table.clone();
+        let target = due.target.table.clone();
         obstacle.map_or(Ok(()), |why| Err(Error::NoAutoCopy { table, target, why }))
     }
 

@@ -62,7 +62,8 @@ impl Fit {
         kept.foreign_keys.retain(|it| !has_key(before, it) || has_key(now, it));
 
         // Then add what it has added or changed.
-        let (mut wanted, mut position) = (kept.clone(), 0);
+        let mut wanted = kept.clone();
+        let mut position = 0;
         for at in 0..now.columns.len() {
             let column = written_out(now, at);
             let alone = |column: Column| Table { columns: vec![column], ..Table::default() };
@@ -96,7 +97,9 @@ impl Fit {
 
     /// The clause that gives the target the source's partitions. A later DROP PARTITION must remove the same rows in both.
     pub fn partition_clause(&self, there: &Table) -> Option<String> {
-        let (before, now, there) = (self.before.partitioning(), self.now.partitioning(), there.partitioning());
+        let before = self.before.partitioning();
+        let now = self.now.partitioning();
+        let there = there.partitioning();
         // A user may have removed the target's partitioning on purpose.
         if before == now || there == now || (there.is_empty() && !before.is_empty()) {
             return None;
@@ -127,7 +130,7 @@ fn is_same(one: &Table, other: &Table) -> bool {
 
 /// The column at index `at`, with the charset and collation that it inherits from the table made explicit.
 fn written_out(table: &Table, at: usize) -> Column {
-    let (charset, collation) =
-        (table.column_charset(at).map(str::to_owned), table.column_collation(at).map(str::to_owned));
+    let charset = table.column_charset(at).map(str::to_owned);
+    let collation = table.column_collation(at).map(str::to_owned);
     Column { charset, collation, ..table.columns[at].clone() }
 }

@@ -396,7 +396,8 @@ mod tests {
 
     #[test]
     fn two_children_of_a_changed_table_do_not_keep_each_other_unknown() {
-        let (mut catalog, children) = (Catalog::default(), ["a", "b"].map(|name| TableName::new("s", name)));
+        let mut catalog = Catalog::default();
+        let children = ["a", "b"].map(|name| TableName::new("s", name));
         let child = table_def("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
         assert!(children.iter().all(|table| catalog.ask(table)));
         catalog.target_changed(&TableName::new("s", "parent"));

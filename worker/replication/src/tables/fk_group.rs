@@ -57,7 +57,8 @@ impl FkGroups {
 
     /// These tables and all that are connected with them, directly or through others.
     pub(crate) fn of<'a>(&'a self, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
-        let (mut fk_group, mut left) = (BTreeSet::new(), Vec::from_iter(tables));
+        let mut fk_group = BTreeSet::new();
+        let mut left = Vec::from_iter(tables);
         while let Some(table) = left.pop() {
             if fk_group.insert(table.clone()) {
                 left.extend(self.neighbours(table));

@@ -99,7 +99,8 @@ pub struct OtherTargets<'a> {
 impl<'a> OtherTargets<'a> {
     /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
     pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
-        let (mut used, mut not_started) = (BTreeSet::new(), Vec::new());
+        let mut used = BTreeSet::new();
+        let mut not_started = Vec::new();
         // Route each table of each started source with that source's rules, and collect the targets that are in use.
         for rules in others.rules() {
             let Some(tables) = tables.get(rules.source.as_str()) else {
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn only_tables_share_a_target_and_a_source_that_has_not_begun_may_have_any() {
-        let (two, allowed) = (SourceId::parse("two").unwrap(), block_allow::Rule::default());
+        let two = SourceId::parse("two").unwrap();
+        let allowed = block_allow::Rule::default();
         let routes =
             [route::Rule { schema_pattern: "b".into(), target_schema: "app".into(), ..route::Rule::default() }];
         let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();

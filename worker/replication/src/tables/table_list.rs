@@ -88,7 +88,8 @@ impl FirstEvents {
             if let Some((schema, shown)) = piece.database().zip(shown) {
                 self.schemas.entry(schema.to_owned()).or_insert(shown);
             }
-            let (own, new_name) = (piece.target(), piece.renamed_to());
+            let own = piece.target();
+            let new_name = piece.renamed_to();
             // RENAME TABLE also renames views, which are not listed.
             if own.as_ref().zip(new_name.as_ref()).is_some_and(|(from, to)| views.has_renamed(from, to)) {
                 continue;
@@ -121,9 +122,11 @@ impl FirstEvents {
         stored: Stored<'_>,
         in_target: &[TableName],
     ) -> Vec<StoredTableDef> {
-        let (spelling, any_case) = (Spelling::new(config), Spelling::with_case(false));
+        let spelling = Spelling::new(config);
+        let any_case = Spelling::with_case(false);
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
-        let (known, gone) = (newest(spelling, stored.table_defs), stored.seem_gone(spelling));
+        let known = newest(spelling, stored.table_defs);
+        let gone = stored.seem_gone(spelling);
         let in_target: BTreeSet<TableName> = in_target.iter().map(|it| any_case.of_table(it)).collect();
         let is_needed = |(table, existence): &(TableName, Existence)| match existence {
             Existence::Exists => true,

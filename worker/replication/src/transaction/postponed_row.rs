@@ -46,7 +46,8 @@ impl PostponedRow {
 
     /// Decodes the row and maps it to a change of the target table.
     pub(crate) fn change(&self, mapping: &Arc<Mapping>) -> Result<RowChange, Error> {
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
         // The row images may omit columns. Only now is it known whether the target needs one of them.
         if let Some(column) = self.row.missing().into_iter().find(|column| !mapping.can_do_without(*column)) {
             return Err(Error::Decode(dm_binlog::Error::PartialImage { column }));

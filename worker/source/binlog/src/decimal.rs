@@ -12,10 +12,13 @@ const DIGITS_PER_WORD: usize = 9;
 const BYTES_OF_DIGITS: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
 pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) -> Result<DecimalText, ValueProblem> {
-    let (precision, scale) = (usize::from(precision), usize::from(scale));
+    let precision = usize::from(precision);
+    let scale = usize::from(scale);
     let whole = precision.checked_sub(scale).ok_or("its scale is larger than its precision")?;
-    let (first_digits, whole_words) = (whole % DIGITS_PER_WORD, whole / DIGITS_PER_WORD);
-    let (scale_words, last_digits) = (scale / DIGITS_PER_WORD, scale % DIGITS_PER_WORD);
+    let first_digits = whole % DIGITS_PER_WORD;
+    let whole_words = whole / DIGITS_PER_WORD;
+    let scale_words = scale / DIGITS_PER_WORD;
+    let last_digits = scale % DIGITS_PER_WORD;
     let n_bytes = BYTES_OF_DIGITS[first_digits] + BYTES_OF_DIGITS[last_digits] + 4 * (whole_words + scale_words);
     let mut bytes = Cursor::new(cursor.get(n_bytes).ok_or(SHORT)?);
     let negative = bytes.rest().first().is_some_and(|first| first & 0x80 == 0);

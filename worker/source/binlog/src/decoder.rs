@@ -56,7 +56,8 @@ impl Decoder {
     pub fn decode<'a>(&mut self, raw: &'a [u8]) -> Result<Event<'a>, Error> {
         let header = Header::read(raw)?;
         if raw.len() as u64 > self.limits.event_bytes {
-            let (size, limit) = (raw.len() as u64, self.limits.event_bytes);
+            let size = raw.len() as u64;
+            let limit = self.limits.event_bytes;
             return Err(Error::TooLarge { what: "a binlog event", size, limit });
         }
         if header.event_size as usize != raw.len() {

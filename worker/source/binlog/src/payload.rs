@@ -35,7 +35,9 @@ impl<'a> TransactionPayload<'a> {
         const ZSTD: u64 = 0;
         const NO_COMPRESSION: u64 = 255;
         let what = "a transaction payload event";
-        let (mut size, mut method, mut uncompressed_bytes) = (None, None, None);
+        let mut size = None;
+        let mut method = None;
+        let mut uncompressed_bytes = None;
         loop {
             let field = cursor.packed(what)?;
             if field == END {

@@ -129,7 +129,8 @@ fn apply(rows: &dm_binlog::Rows<'_>, table: &MappedTable, rows_by_id: &mut Shown
         Some(Value::Int { value, .. }) => *value,
         other => panic!("the first column is no id but {other:?}"),
     };
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     let mut reader = rows.reader(&table.plan).unwrap();
     while reader.next(&mut before, &mut after).unwrap() {
         if rows.kind != RowsKind::Insert {

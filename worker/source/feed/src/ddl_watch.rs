@@ -104,7 +104,8 @@ impl DdlWatch {
     /// # Errors
     /// The binlog cannot be read, or the address now leads to another server.
     pub async fn catch_up(&self) -> Result<LoggedDdl<'_>, Report> {
-        let (end, mut scanned) = (Box::pin(self.end_of_log()).await?, self.scanned.clone());
+        let end = Box::pin(self.end_of_log()).await?;
+        let mut scanned = self.scanned.clone();
         // The wait fails if the reader has ended, which the check below reports.
         drop(scanned.wait_for(|scanned| scanned.until.has_reached(&end)).await);
         let Scanned { until, error, .. } = &*self.scanned.borrow();
@@ -115,12 +116,14 @@ impl DdlWatch {
     }
 
     async fn end_of_log(&self) -> Result<BinlogPosition, Report> {
-        let (called_at, mut end) = (Instant::now(), self.end.lock().await);
+        let called_at = Instant::now();
+        let mut end = self.end.lock().await;
         // Callers that have queued for the connection share the next answer.
         if let Some((_, position)) = end.answer.as_ref().filter(|(asked_at, _)| *asked_at > called_at) {
             return Ok(position.clone());
         }
-        let (asked_at, mut answered) = (Instant::now(), None);
+        let asked_at = Instant::now();
+        let mut answered = None;
         // The server may have closed the connection during a long scan.
         if let Some((mut conn, facts)) = end.idle.take() {
             answered =

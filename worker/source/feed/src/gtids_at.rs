@@ -20,11 +20,13 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
     let mut conn = source.check_connection().await.map_err(of_ours)?;
     let purged = schema::gtid_purged(&mut conn, source.flavor).await;
     let _closed = conn.disconnect().await;
-    let (purged, end) = (purged.map_err(of_ours)?, source.end_of_log().await?.position);
+    let purged = purged.map_err(of_ours)?;
+    let end = source.end_of_log().await?.position;
     if end.is_before(position) || !source.facts.has_gtid() {
         return Ok(None);
     }
-    let (mut events, mut decoder) = (open(source, &position.file), Decoder::new(source.flavor));
+    let mut events = open(source, &position.file);
+    let mut decoder = Decoder::new(source.flavor);
     let mut boundary = TransactionBoundary::new(source.flavor, &position.file);
     loop {
         let here = BinlogPosition::new(boundary.end.position.file.clone(), boundary.offset);

@@ -136,7 +136,8 @@ async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sen
     loop {
         let raw = stream.next().await?;
         is_relayed.store(stream.is_relayed(), Ordering::Relaxed);
-        let (mut n_bytes, mut arrived) = (raw.len(), vec![raw]);
+        let mut n_bytes = raw.len();
+        let mut arrived = vec![raw];
         while n_bytes < MESSAGE_BYTES
             && let Some(raw) = stream.try_next()
         {
@@ -158,7 +159,8 @@ async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Resu
     let found = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
     match open_relay(request, &found.server_uuid).await {
         Ok(Some(reader)) => {
-            let (server, by_gtid) = (reader.server().to_owned(), request.gtids().is_some());
+            let server = reader.server().to_owned();
+            let by_gtid = request.gtids().is_some();
             info!(location = %request.location, by_gtid, server, "opening the relay log");
             return Ok((Stream::Relayed { reader, by_gtid }, server));
         }

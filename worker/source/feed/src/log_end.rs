@@ -68,8 +68,9 @@ struct Polled {
 impl LogEnd {
     /// Has the source asked at once, and then every second.
     pub fn follow(source: &Source) -> Self {
-        let (began_at, connector, facts) =
-            (Instant::now(), source.connector.for_purpose(Purpose::Check), &source.facts);
+        let began_at = Instant::now();
+        let connector = source.connector.for_purpose(Purpose::Check);
+        let facts = &source.facts;
         let key = (connector.config().clone(), facts.server_uuid.clone(), facts.has_gtid());
         Self {
             polled: POLLS.subscribe(key, |publisher| poll(connector, facts.clone(), publisher)),

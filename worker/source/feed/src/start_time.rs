@@ -48,7 +48,8 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     };
     // the newest file that begins before the start time; of two files that begin within the same second, the first may
     // contain it, too
-    let (mut low, mut high) = (0, files.len());
+    let mut low = 0;
+    let mut high = files.len();
     while high - low > 1 {
         let middle = usize::midpoint(low, high);
         if first_time(source, &files[middle]).await? < wanted { low = middle } else { high = middle }

@@ -30,10 +30,12 @@ pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -
     if last.meta.server != upstream.facts.server_uuid {
         return Ok(Continuity::OtherServer);
     }
-    let (end, mut decoder) = (&last.end.position, Decoder::new(last.meta.flavor()));
+    let end = &last.end.position;
+    let mut decoder = Decoder::new(last.meta.flavor());
     let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
     if let Some(file) = last.files.last().filter(|file| size(&file.name).is_some()) {
-        let (ours, theirs) = (store.head(last, file).await?, upstream.head(&file.name).await?);
+        let ours = store.head(last, file).await?;
+        let theirs = upstream.head(&file.name).await?;
         if ours.created != theirs.created {
             return Ok(Continuity::Reset);
         }
@@ -82,7 +84,8 @@ pub(crate) async fn is_superseded(
     upstream: &Upstream,
     gtids: &GtidSet,
 ) -> Result<bool> {
-    let (current, label) = (&upstream.facts.server_uuid, upstream.label().await?);
+    let current = &upstream.facts.server_uuid;
+    let label = upstream.label().await?;
     if former.meta.server == *current || !former.name.starts_with(&format!("{label}.")) {
         return Ok(false);
     }

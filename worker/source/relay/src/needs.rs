@@ -105,13 +105,15 @@ async fn of_task(consumer: Consumer, source: SourceConfig, flavor: Flavor) -> Re
 
 /// The order of the queries matters: a table that is detached meanwhile needs nothing before the checkpoint read first.
 async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<Need>> {
-    let (connector, nobody) = (Connector::new(&config.target, Purpose::Check), ClusterId(String::new()));
+    let connector = Connector::new(&config.target, Purpose::Check);
+    let nobody = ClusterId(String::new());
     let target = FenceTarget::new(&connector, &config.meta_schema, config.id.clone(), nobody, Epoch(0), "", flavor);
     let need = |part: &str, server, location: Location| {
         let location = Location::new(location.position, location.gtid.filter(|_| config.enable_gtid));
         Need { holder: format!("{part}task {}", config.id.task), start: Start::At { server, location } }
     };
-    let (mut conn, mut needs) = (connector.connect().await?, Vec::new());
+    let mut conn = connector.connect().await?;
+    let mut needs = Vec::new();
     if let Some(resume) = source_position::resume(&mut conn, &target).await? {
         needs.push(need("", resume.source_uuid, resume.location));
         let detached = table_stream::detached_tables(&mut conn, &target).await?;

@@ -26,7 +26,8 @@ pub struct Purged {
 /// Applies the source's `purge` settings.
 pub(crate) async fn automatically(shared: &Shared, settings: &Settings) -> Result<Purged> {
     let _exclusive = shared.maintenance.lock().await;
-    let ((store, catalog), rules) = (loaded(shared)?, &settings.source.purge);
+    let (store, catalog) = loaded(shared)?;
+    let rules = &settings.source.purge;
     let reserve = u64::try_from(rules.remain_space_gib).unwrap_or(0).saturating_mul(1 << 30);
     let is_full = store.space().await.is_some_and(|space| space.available_bytes < reserve);
     let max_age = Duration::from_secs(u64::try_from(rules.expires_h).unwrap_or(0).saturating_mul(3600));

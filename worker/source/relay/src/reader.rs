@@ -42,7 +42,8 @@ impl Reader {
         filter: Option<Filter>,
         until: Option<BinlogPosition>,
     ) -> Self {
-        let (decoder, at) = (Decoder::new(flavor), BinlogPosition::new(file, FIRST));
+        let decoder = Decoder::new(flavor);
+        let at = BinlogPosition::new(file, FIRST);
         let ready = [events::artificial_rotate(&decoder, &at)].into();
         Self { feed, decoder, at, fetched: Bytes::new(), ready, filter, until }
     }

@@ -210,7 +210,8 @@ impl Relay {
         if self.is_obsolete(settings).await? || self.shared.state.borrow().catalog.precedes_reset(&subdir.name) {
             return Ok(None);
         }
-        let (head, until) = (store.head(subdir, file).await?, survivors.is_some().then(|| subdir.end.position.clone()));
+        let head = store.head(subdir, file).await?;
+        let until = survivors.is_some().then(|| subdir.end.position.clone());
         let filter = Filter::new(BinlogPosition::new(&file.name, FIRST), &head.previous, gtids.clone(), survivors);
         Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
     }

@@ -66,11 +66,13 @@ async fn close(shared: &Shared) {
 }
 
 async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> Infallible {
-    let (mut pauses, mut store) = (PAUSES, None);
+    let mut pauses = PAUSES;
+    let mut store = None;
     shared.update(|state| state.error = None);
     loop {
         let Err(error) = attempt(shared, settings, &mut store).await;
-        let (report, has_received) = (error.to_report(), shared.state.borrow().heard_at.is_some());
+        let report = error.to_report();
+        let has_received = shared.state.borrow().heard_at.is_some();
         shared.state.send_modify(|state| {
             if state.error.is_none() {
                 error!(error = %report, "the relay log is not being written");

@@ -120,7 +120,8 @@ impl Store {
     }
 
     pub(crate) async fn head(&self, subdir: &Subdir, file: &File) -> Result<Head> {
-        let (path, flavor) = (subdir.path(&file.name), subdir.meta.flavor());
+        let path = subdir.path(&file.name);
+        let flavor = subdir.meta.flavor();
         let bytes = self.read(&path, FIRST, file.end, &Decoder::new(flavor)).await?;
         let head = Head::decode(flavor, &bytes);
         let mut head =

@@ -69,7 +69,8 @@ impl Upstream {
     pub(crate) async fn pull(&self, from: &BinlogPosition) -> Result<Pull> {
         let flavor = self.facts.flavor;
         // The request has 32 bits for the offset.
-        let (file, offset) = (from.file.clone(), u32::try_from(from.offset).unwrap_or(FIRST as u32));
+        let file = from.file.clone();
+        let offset = u32::try_from(from.offset).unwrap_or(FIRST as u32);
         let mirror = Mirror::new(flavor, BinlogPosition::new(&file, offset.into()));
         let start = match flavor {
             Flavor::MySql => DumpStart::Position { file, offset: offset.into() },
@@ -134,7 +135,8 @@ impl Pull {
     }
 
     async fn receive(&mut self) -> Result<Option<Chunk>> {
-        let (start, mut step) = (self.mirror.at.clone(), Step::Continue);
+        let start = self.mirror.at.clone();
+        let mut step = Step::Continue;
         let mut bytes = Vec::<u8>::with_capacity(self.last_len.min(CHUNK_BYTES) * 9 / 8);
         while step == Step::Continue && bytes.len() < CHUNK_BYTES {
             let raw = match self.events.try_next() {

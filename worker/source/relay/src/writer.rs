@@ -50,7 +50,8 @@ async fn receive(
     mut tracker: Tracker,
     tail_bytes: &watch::Sender<usize>,
 ) -> Result<Infallible> {
-    let (mut size, mut batching) = (tail_bytes.subscribe(), Batching::new());
+    let mut size = tail_bytes.subscribe();
+    let mut batching = Batching::new();
     loop {
         drop(size.wait_for(|size| *size < MAX_TAIL_BYTES).await);
         let began = Instant::now();
@@ -58,7 +59,8 @@ async fn receive(
             shared.state.send_modify(on_heartbeat);
             continue;
         };
-        let (now, n_bytes) = (Instant::now(), chunk.bytes.len());
+        let now = Instant::now();
+        let n_bytes = chunk.bytes.len();
         tracker.pass_all(&chunk.bytes)?;
         let is_renamed = chunk.start.try_cmp(&tracker.end().position).is_none();
         shared.counters.read_duration.observe((now - began).as_secs_f64());
@@ -108,10 +110,12 @@ pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
         let Some(last) = state.catalog.subdirs.last().filter(|_| !state.tail.is_empty()) else { return Ok(0) };
         (Vec::from(state.tail.clone()), last.name.clone(), Meta { stored: last.end.clone(), ..last.meta.clone() })
     };
-    let (began, n_bytes) = (Instant::now(), chunks.iter().map(|it| it.bytes.len()).sum());
+    let began = Instant::now();
+    let n_bytes = chunks.iter().map(|it| it.bytes.len()).sum();
     let files: Vec<_> = chunks.chunk_by(|a, b| a.start.file == b.start.file).collect();
     for of_file in files {
-        let (start, parts) = (&of_file[0].start, of_file.iter().map(|it| it.bytes.clone()).collect());
+        let start = &of_file[0].start;
+        let parts = of_file.iter().map(|it| it.bytes.clone()).collect();
         store.write(&format!("{subdir}/{}", start.file), start.offset, parts).await?;
     }
     store.put(&format!("{subdir}/{META}"), meta.to_toml()).await?;

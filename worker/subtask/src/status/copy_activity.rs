@@ -84,7 +84,8 @@ impl CopyActivity {
 
     fn updated(&self) -> MutexGuard<'_, Totals> {
         let mut totals = self.0.lock();
-        let (now, n_active) = (Instant::now(), totals.n_active);
+        let now = Instant::now();
+        let n_active = totals.n_active;
         let elapsed = now - totals.updated_at.replace(now).unwrap_or(now);
         totals.spent.iter_mut().zip(n_active).for_each(|(spent, n_active)| *spent += elapsed * n_active);
         totals

@@ -52,7 +52,8 @@ impl RefusedRow {
     pub fn of_insert<'a>(mapping: &Mapping, literals: impl IntoIterator<Item = &'a [u8]>, error: String) -> Self {
         let values = named(mapping.columns(), literals);
         let key = key_columns(mapping, 0).filter_map(|at| values.get(at).cloned()).collect();
-        let (source, target) = (mapping.source().clone(), mapping.target().clone());
+        let source = mapping.source().clone();
+        let target = mapping.target().clone();
         Self { source, target, operation: "INSERT", key, values, error, time: dm_runtime::clock::wall() }
     }
 

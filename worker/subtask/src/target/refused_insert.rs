@@ -21,7 +21,8 @@ pub fn with_hint(workaround: &str, task: &TaskName) -> String {
 /// The first row of `statements` that the target refuses, or `None` if it now accepts them all.
 pub async fn find(writer: &mut Writer, mapping: &Mapping, statements: &[SqlWrite]) -> Option<RefusedRow> {
     let into = format!(" INTO {} (", mapping.target());
-    let (mut singles, mut rows) = (Vec::new(), Vec::new());
+    let mut singles = Vec::new();
+    let mut rows = Vec::new();
     for statement in statements {
         match split_insert(&statement.sql).filter(|(head, _)| String::from_utf8_lossy(head).contains(&into)) {
             Some((head, tuples)) => {
@@ -55,7 +56,9 @@ fn split_insert(sql: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
 
 /// Splits SQL that DM has generated at each `separator` outside quotes and parentheses.
 fn split(sql: &[u8], separator: u8) -> Vec<&[u8]> {
-    let (mut quote, mut is_escaped, mut depth) = (None, false, 0_usize);
+    let mut quote = None;
+    let mut is_escaped = false;
+    let mut depth = 0_usize;
     let is_separator = |&byte: &u8| {
         match (quote, byte) {
             _ if is_escaped => is_escaped = false,

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn the_log_hears_of_the_first_at_once_and_of_the_rest_in_sums() {
-        let (mut divergence_log, start) = (DivergenceLog::default(), Instant::now());
+        let mut divergence_log = DivergenceLog::default();
+        let start = Instant::now();
         let second = Duration::from_secs(1);
         assert_eq!(divergence_log.due(3, start), Some(3));
         assert_eq!(divergence_log.due(1, start + second), None);

@@ -13,7 +13,8 @@ use dm_validator::{Blocker, Replication};
 use super::{ApplierEnd, ApplierTask, DUPLICATE_KEY, NotCommitted, Shared};
 
 pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), ApplierEnd> {
-    let (mut written, mut tried) = (batch.single_statements(), BTreeSet::new());
+    let mut written = batch.single_statements();
+    let mut tried = BTreeSet::new();
     task.spent.n_statements += written.len();
     loop {
         let Err(refused) = task.write(batch, written.clone()).await else { return Ok(()) };
@@ -40,7 +41,8 @@ async fn blockers(
     let NotCommitted::Refused { outcome: ApplierOutcome::Data { number: DUPLICATE_KEY, .. }, sql } = refused else {
         return None;
     };
-    let (at, change) = (written.iter().position(|it| it.sql == *sql)?, batch.change_of(sql)?);
+    let at = written.iter().position(|it| it.sql == *sql)?;
+    let change = batch.change_of(sql)?;
     let subtask = validation::subtask(&*shared.ownership.upgrade()?, Replication::Running);
     Some((at, Blocker::find(subtask, change).await))
 }
@@ -51,7 +53,8 @@ fn with_command(mut end: ApplierEnd, blockers: &[Blocker], shared: &Shared) -> A
     if let ApplierEnd::Refused { report, .. } = &mut end
         && !ids.is_empty()
     {
-        let (task, ids) = (shell_word(shared.target.subtask.task.as_str()), Vec::from_iter(ids).join(" "));
+        let task = shell_word(shared.target.subtask.task.as_str());
+        let ids = Vec::from_iter(ids).join(" ");
         report.workaround = format!(
             "To replace the target's row with the source's and continue, run `dmctl validation repair {task} {ids}`. {}",
             report.workaround

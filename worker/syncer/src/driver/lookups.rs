@@ -109,7 +109,8 @@ impl Lookups {
     pub(super) fn ask(&mut self, lookup: Lookup, tasks: &Tasks) {
         let queue = self.queues.entry(lookup.queue_id()).or_insert_with(|| {
             let (lookups_tx, lookups) = mpsc::unbounded_channel();
-            let (answers, resolver) = (self.context.answers.clone(), Resolver::new(self.context.clone()));
+            let answers = self.context.answers.clone();
+            let resolver = Resolver::new(self.context.clone());
             tasks.spawn("lookup", until_closed(answers, Box::pin(resolver.serve(lookups))));
             lookups_tx
         });

@@ -129,11 +129,9 @@ impl Meter {
     pub(super) fn handled(&mut self, n_bytes: usize, counters: Counters) {
         observe(self.often.size.as_ref(), n_bytes as f64);
         let before = self.before;
-        let (inserts, updates, deletes) = (
-            counters.n_inserts.saturating_sub(before.n_inserts),
-            counters.n_updates.saturating_sub(before.n_updates),
-            counters.n_deletes.saturating_sub(before.n_deletes),
-        );
+        let inserts = counters.n_inserts.saturating_sub(before.n_inserts);
+        let updates = counters.n_updates.saturating_sub(before.n_updates);
+        let deletes = counters.n_deletes.saturating_sub(before.n_deletes);
         let n_filtered = counters.n_rows_filtered.saturating_sub(before.n_rows_filtered);
         let n_rows = inserts + updates + deletes;
         // Timing a table map or a BEGIN costs as much as handling it, so it is timed with the event that follows.

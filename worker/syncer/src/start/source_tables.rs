@@ -136,7 +136,8 @@ impl SourceTables {
     fn select(ownership: &Ownership, catalog: &Catalog) -> Result<Self, EarlyEnd> {
         let Ownership { config, rules, context, .. } = ownership;
         let Catalog { entries, views, children, source_zone, .. } = catalog;
-        let (mut replicated, mut targets) = (Vec::new(), Vec::new());
+        let mut replicated = Vec::new();
+        let mut targets = Vec::new();
         for entry in entries {
             if entry.is_table() && rules.block_allow.allows_table(&entry.name) {
                 let routed = rules.router.route_table(&entry.name, context.id.source.as_str());
@@ -152,7 +153,9 @@ impl SourceTables {
             ..Merges::default()
         };
         let targets = BTreeSet::from_iter(targets);
-        let (children, source_zone, views) = (children.clone(), source_zone.clone(), views.clone());
+        let children = children.clone();
+        let source_zone = source_zone.clone();
+        let views = views.clone();
         Ok(Self { replicated, merges, targets, children, source_zone, views })
     }
 }

@@ -71,7 +71,8 @@ fn lag_secs(view: &StatusView, now_secs: i64) -> u64 {
 
 #[test]
 fn idle_is_not_behind_however_old_the_last_transaction_is() {
-    let (status, source) = (status(at(1, 500)), source(at(1, 500)));
+    let status = status(at(1, 500));
+    let source = source(at(1, 500));
     for now in [1_000, 5_000, 90_000] {
         let view = shown(&status, &source, now);
         assert_eq!(lag_secs(&view, now), 0);
@@ -214,10 +215,12 @@ fn a_stream_opened_by_gtid_does_not_pull_the_position_back() {
     let head = by_gtid(328, "0-1-9");
     let idle = shown(&status(head.clone()), &source(by_gtid(7_000, "0-1-9")), 1_000);
     assert_eq!(idle.sync().unwrap().synced, by_gtid(7_000, "0-1-9"));
-    let (known, newer) = (by_gtid(7_000, "0-1-9"), by_gtid(500, "0-1-10"));
+    let known = by_gtid(7_000, "0-1-9");
+    let newer = by_gtid(500, "0-1-10");
     assert_eq!(furthest(&head, &known), &known);
     assert_eq!(furthest(&newer, &known), &newer, "more transactions say more than a position");
-    let (high, low) = (by_gtid(500, "0-77-900000"), by_gtid(900, "0-78-5"));
+    let high = by_gtid(500, "0-77-900000");
+    let low = by_gtid(900, "0-78-5");
     assert_eq!(furthest(&low, &high), &low, "sequence numbers can go back");
     assert!(!shown(&status(high), &source(low), 1_000).sync().unwrap().is_synced);
     assert_eq!(furthest(&at(1, 500), &at(1, 400)), &at(1, 500));
@@ -260,7 +263,8 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
 
 #[test]
 fn the_lag_is_that_of_the_table_that_is_furthest_behind() {
-    let (cell, end) = (cell(), source(at(1, 900)));
+    let cell = cell();
+    let end = source(at(1, 900));
     let progress = dm_fence::TableProgress::at(dm_fence::ReadPoint::default());
     let row = TableStream::new(dm_model::TableName::new("s", "t"), progress, TableState::Ready, UnixMillis(1_500_000));
     let lag_with = |tables: &[(&TableStream, Option<&Status>)], now_secs| {

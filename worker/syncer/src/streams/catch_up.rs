@@ -57,14 +57,16 @@ impl Streams {
 
     /// The statements that reset a stream to `start`. They cover every progress row that the stream has ever had.
     pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
-        let (mut conn, target) = (self.control.connect_reader().await?, &self.ownership.target);
+        let mut conn = self.control.connect_reader().await?;
+        let target = &self.ownership.target;
         let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
         let _closed = conn.disconnect().await;
         Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
     }
 
     async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
-        let (stream, stored) = (role.stream, self.control.load_stream(role.stream).await?);
+        let stream = role.stream;
+        let stored = self.control.load_stream(role.stream).await?;
         self.open(role, stored);
         self.begin_lap(stream, 0);
         Ok(())
@@ -89,7 +91,8 @@ impl Streams {
     async fn next_lap(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let Some(lap) = self.laps.get_mut(&stream) else { return Ok(()) };
         let Ok(held) = lap.held.try_recv() else { return Ok(()) };
-        let (number, hold) = (lap.number, (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD));
+        let number = lap.number;
+        let hold = (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD);
         let is_near = lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
@@ -145,7 +148,8 @@ impl Streams {
     /// resume.
     pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
         let Some(main) = self.running.main() else { return Ok(()) };
-        let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
+        let watermark = main.status.reached.low_watermark;
+        let target = &self.ownership.target;
         let mut statements = Vec::new();
         if self.core.forget_returned(watermark) {
             // No stream will reread anything before `oldest`, so the XA events and the records of begun DDLs (intents)

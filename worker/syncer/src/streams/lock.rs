@@ -108,7 +108,8 @@ impl LockWork {
                     Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
             }
         }
-        let (ownership, report) = (Arc::clone(ownership), Arc::clone(last));
+        let ownership = Arc::clone(ownership);
+        let report = Arc::clone(last);
         self.answered_at = None;
         self.tasks.spawn(async move {
             let context = &ownership.context;
@@ -210,7 +211,8 @@ impl Streams {
             return Ok(row);
         }
         // Applier 0 moves tables, and all others are executing.
-        let (target, applier) = (&self.ownership.target, self.lock.executing.len() as u16 + 1);
+        let target = &self.ownership.target;
+        let applier = self.lock.executing.len() as u16 + 1;
         let row = ProgressRow::first(
             StreamId::CONTROL,
             applier,
@@ -236,7 +238,8 @@ impl Streams {
             }
         };
         // An execution is not a source transaction, so its intents use a reserved number derived from the table name.
-        let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
+        let transaction = execution_number(&execution.target);
+        let session = self.core.session_of(&execution);
         let pieces: Vec<_> = steps
             .into_iter()
             .map(|step| MergedPiece {
@@ -259,7 +262,8 @@ impl Streams {
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
         let row = self.free_row().await?;
-        let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
+        let mut writer = self.ownership.writer(row);
+        let shown = Arc::clone(&self.lock.running_ddls);
         self.lock.executing.insert(execution.target.clone(), Instant::now());
         if !pieces.is_empty() {
             let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
@@ -290,7 +294,8 @@ impl Streams {
     /// Commits the new states of shards (`rows`) and of merged tables together. A merged table without a pending
     /// execution no longer needs its intents.
     async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), EarlyEnd> {
-        let (target, mut statements) = (&self.ownership.target, Vec::new());
+        let target = &self.ownership.target;
+        let mut statements = Vec::new();
         for merged in &merged {
             statements.push(merged_table::put(target, &merged.target, merged));
             let number = execution_number(&merged.target);

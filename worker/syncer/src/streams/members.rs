@@ -33,7 +33,8 @@ pub(super) async fn learn(
     begin: Known<'_>,
     replicated: &[TableName],
 ) -> Result<Vec<StoredTableDef>, EarlyEnd> {
-    let (resume, server) = (begin.resume, &ownership.source.facts.server_uuid);
+    let resume = begin.resume;
+    let server = &ownership.source.facts.server_uuid;
     // A full copy has stored all table definitions. A binlog position of another server cannot be scanned from.
     if begin.is_copied || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
@@ -61,7 +62,8 @@ pub(super) async fn learn(
     }
     let later =
         LogAhead::new(ownership.source.clone(), Arc::clone(config)).statements(&resume.location, server).await?;
-    let (mut target, mut learned) = (TableDefReader::new(ownership.target.connector().clone()), Vec::new());
+    let mut target = TableDefReader::new(ownership.target.connector().clone());
+    let mut learned = Vec::new();
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
         // The target's definition, without the columns that a route adds to hold the source, database or table name.

@@ -265,8 +265,9 @@ pub(super) fn start_next(streams: &mut Streams) {
     if rounds.failure.is_some() && !rounds.is_first_copy {
         tables = &tables & &streams.core.fk_group(std::slice::from_ref(first));
     }
-    let (drain, (requests_tx, requests), mut task) =
-        (streams.stop.drain.child_token(), mpsc::channel(1), JoinSet::new());
+    let drain = streams.stop.drain.child_token();
+    let (requests_tx, requests) = mpsc::channel(1);
+    let mut task = JoinSet::new();
     let round = RoundTask {
         ownership: Arc::clone(&streams.ownership),
         copier: Arc::clone(&rounds.copier),
@@ -359,13 +360,14 @@ async fn close_at_view(
         drop(streams.close_stream(stream).await?)
     }
     fail_point::pass("round-reached");
-    let (target, mut conn) = (Arc::clone(&streams.ownership.target), streams.control.connect_reader().await?);
+    let target = Arc::clone(&streams.ownership.target);
+    let mut conn = streams.control.connect_reader().await?;
     streams
         .control
         .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, streams.config.slicing, &ReadPoint::default()))
         .await?;
-    let (rows, closed) =
-        (stream::rows(&mut conn, &target, StreamId::COPY).await?, stream::rows(&mut conn, &target, stream).await?);
+    let rows = stream::rows(&mut conn, &target, StreamId::COPY).await?;
+    let closed = stream::rows(&mut conn, &target, stream).await?;
     let _closed = conn.disconnect().await;
     let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch)) else {
         return Err(EarlyEnd::End(UnitEnd::Fenced));

@@ -113,7 +113,8 @@ impl SuspendedTables<'_> {
 
     /// The state, the reason, and what an operator can type.
     fn explain(&self, row: &TableStream) -> (DetachedState, String, String) {
-        let (id, command) = (&self.ownership.context.id, |verb| self.command(verb, &row.table));
+        let id = &self.ownership.context.id;
+        let command = |verb| self.command(verb, &row.table);
         match &row.reason.state {
             TableState::NeedsCopy(why) => (DetachedState::NeedsCopy, why.clone(), command("copy")),
             _ if row.reason.is_paused => {

@@ -81,7 +81,8 @@ impl Streams {
                 warn!(tables = log_field::list(&tables), reason = %failure.report.message, "tables are copied again");
                 self.close_stream(stream).await?;
                 // Marker and count commit together. After a crash before that, the stream meets the cascade again.
-                let (target, mut statements) = (&self.ownership.target, Vec::new());
+                let target = &self.ownership.target;
+                let mut statements = Vec::new();
                 for table in &tables {
                     statements.extend(chunk::restart(target, table, Restart::Stale));
                     statements.push(copy_incident::add(target, table, Incident::CascadeRestart));

@@ -101,7 +101,8 @@ impl Streams {
         let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let round_error = self.rounds.first_copy_error();
-        let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
+        let cell = &self.ownership.context.cell;
+        let totals = &mut self.totals;
         cell.update(|view| {
             status::show_detached(&mut view.progress, behind, &source);
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());

@@ -25,7 +25,8 @@ use crate::sharing;
 
 impl CopyJob {
     pub(super) async fn plan_tables(&self) -> Result<Vec<TableCopyPlan>, EarlyEnd> {
-        let (config, fence) = (&self.config, &self.ownership.target);
+        let config = &self.config;
+        let fence = &self.ownership.target;
         let listed = self.source_tables().await?;
         let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
         let mut conn = self.connect().await?;
@@ -40,15 +41,14 @@ impl CopyJob {
             .collect();
         // Capture the shards' state before checking for emptiness. It is stored if a merged table turns out empty.
         let if_empty = EmptyTarget::new(&detached);
-        let (mut from, mut to) = (
-            TableDefReader::new(self.ownership.source.connector.clone()),
-            TableDefReader::new(fence.connector().clone()),
-        );
+        let mut from = TableDefReader::new(self.ownership.source.connector.clone());
+        let mut to = TableDefReader::new(fence.connector().clone());
         let others = sharing::other_targets(&mut conn, fence, &config.merges.others).await?;
         let mut plans = Vec::new();
         for mut due in self.order.tables.clone() {
             let target = due.target.table.clone();
-            let (now, there) = (from.read(&due.row.table).await?, to.read(&target).await?);
+            let now = from.read(&due.row.table).await?;
+            let there = to.read(&target).await?;
             let source = now.filter(|_| listed.contains(&due.row.table));
             let is_detached_elsewhere =
                 detached.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
@@ -88,7 +88,8 @@ impl CopyJob {
     /// The waiting tables that refer to `fk_group` in the source. If they were copied later, the group would be copied
     /// again with them.
     pub(super) async fn waiting_children(&self, fk_group: &[TableName]) -> Result<Vec<TableName>, EarlyEnd> {
-        let (mut source, mut children) = (TableDefReader::new(self.ownership.source.connector.clone()), Vec::new());
+        let mut source = TableDefReader::new(self.ownership.source.connector.clone());
+        let mut children = Vec::new();
         for table in &self.order.waiting {
             let Some(now) = source.read(table).await? else { continue };
             if parents(&self.config, table, &now, TargetKind::Own).iter().any(|parent| fk_group.contains(parent)) {
@@ -112,7 +113,8 @@ impl CopyJob {
         due: &mut DueTable,
         empty: Option<&EmptyTarget>,
     ) -> Result<(), EarlyEnd> {
-        let (fence, source) = (&self.ownership.target, self.config.source.as_str());
+        let fence = &self.ownership.target;
+        let source = self.config.source.as_str();
         // Store the observation for the other shards: once this one is copied, the table is no longer empty.
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;

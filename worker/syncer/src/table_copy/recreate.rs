@@ -28,8 +28,10 @@ const POLL: Duration = Duration::from_secs(1);
 
 impl CopyJob {
     pub(super) async fn target_use(&self, conn: &mut Conn, due: &DueTable) -> dm_mysql::Result<TargetUse> {
-        let (config, fence) = (&self.ownership.config, &self.ownership.target);
-        let (table, target) = (&due.row.table, &due.target.table);
+        let config = &self.ownership.config;
+        let fence = &self.ownership.target;
+        let table = &due.row.table;
+        let target = &due.target.table;
         let has_kept_rows = kept_rows::load(conn, config).await?.contains(target);
         let mut validation = ValidationStore::connect(config).await?;
         let states = [DifferenceState::Open, DifferenceState::Ignored];

@@ -27,7 +27,8 @@ use crate::driver::{Driver, Setup, StreamEnd, StreamEvent};
 impl CopyJob {
     /// The point up to which the main stream has committed everything, as stored in the target.
     pub(super) async fn main_watermark(&self) -> Result<ReadPoint, EarlyEnd> {
-        let (mut conn, target) = (self.connect().await?, &self.ownership.target);
+        let mut conn = self.connect().await?;
+        let target = &self.ownership.target;
         let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
         // The watermark may be past a DROP DATABASE that was deferred to a catch-up stream. It would drop the copied
         // table later, so the copy has to wait for it.
@@ -49,7 +50,9 @@ impl CopyJob {
         snapshot: SnapshotPosition,
     ) -> Result<ReadPoint, EarlyEnd> {
         let limit = BeforeCopy { snapshot, main_watermark: main.number };
-        let (mut start, mut tables, mut statements) = (main, Vec::new(), Vec::new());
+        let mut start = main;
+        let mut tables = Vec::new();
+        let mut statements = Vec::new();
         for plan in plans {
             let mut row = plan.due.row.clone();
             // This shard's old rows are found by key, so its missed changes are applied first, from its own position.
@@ -84,7 +87,8 @@ impl CopyJob {
                 Some((_, event)) = events.recv() => match event {
                     StreamEvent::Committed(_) | StreamEvent::Reached(_) => {}
                     StreamEvent::Status { status, .. } => {
-                        let (read, end) = (&status.read.position, &limit.snapshot.location.position);
+                        let read = &status.read.position;
+                        let end = &limit.snapshot.location.position;
                         self.notify(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
                     }
                     StreamEvent::Ended(end) => break Err(error_of(*end, plans)),
@@ -106,7 +110,8 @@ impl CopyJob {
 
     /// Configures the temporary stream. It uses the target connections numbered below `WRITER`, which writes the copy.
     async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, EarlyEnd> {
-        let (mut conn, target) = (self.connect().await?, &self.ownership.target);
+        let mut conn = self.connect().await?;
+        let target = &self.ownership.target;
         let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
         let table_defs = table_defs::load(&mut conn, target).await?;

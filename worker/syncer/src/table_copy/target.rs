@@ -31,7 +31,8 @@ impl CopyJob {
         view: &View,
         point: &ReadPoint,
     ) -> Result<(), EarlyEnd> {
-        let (table, target) = (&plan.due.row.table, &plan.due.target);
+        let table = &plan.due.row.table;
+        let target = &plan.due.target;
         info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
         self.notify(format!("it removes old rows of {table} from the target"));
         let mut row = plan.due.row.clone();
@@ -79,7 +80,8 @@ impl CopyJob {
 
     /// Whether the target table is created again for the task's `table-ids`. One that has anything of its own is kept.
     async fn needs_other_ids(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<bool, EarlyEnd> {
-        let (table, target) = (&plan.due.row.table, &plan.due.target);
+        let table = &plan.due.row.table;
+        let target = &plan.due.target;
         let chosen = self.config.translator.table_ids.chosen(table);
         if chosen.is_none() || self.config.dialect != Dialect::TiDb || plan.method != Method::Refill {
             return Ok(false);
@@ -126,7 +128,8 @@ impl CopyJob {
     /// Alters the target table to match the source's definition. If the target rejects that during a `Refill`, a table
     /// without columns or indexes of its own is dropped, to be created again.
     async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
-        let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
+        let fit = Fit::new(&self.config, &plan.due, now);
+        let target = &plan.due.target.table;
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
         let changes: Vec<String> = fit.clauses(there).chunks(n_together).map(|clauses| clauses.join(", ")).collect();
@@ -138,7 +141,8 @@ impl CopyJob {
                     return self.drop_target(plan).await;
                 }
                 Err(WriteRefusal::Data { number, message }) => {
-                    let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
+                    let table = plan.due.row.table.clone();
+                    let why = format!("error {number}{message}");
                     return Err(failed(Error::TableDef { table, target: target.clone(), why }));
                 }
             }

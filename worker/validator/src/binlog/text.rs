@@ -40,7 +40,8 @@ impl ImageReader<'_> {
     }
 
     fn text(&self, field: &Field, image: &[Value<'_>]) -> Option<Logged> {
-        let (column, value) = (&self.0.side.table_def.columns[field.column_idx?], image.get(field.column_idx?)?);
+        let column = &self.0.side.table_def.columns[field.column_idx?];
+        let value = image.get(field.column_idx?)?;
         // SHOW CREATE TABLE prints `?` for characters outside the Basic Multilingual Plane.
         let of_members = |text: String| (!text.contains('?')).then(|| text.into_bytes());
         Some(Logged::Value(match (value, &column.data_type) {

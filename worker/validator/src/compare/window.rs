@@ -49,7 +49,8 @@ impl Window {
         comparison: &Comparison,
         all: &mut Observations,
     ) -> Result<Unlogged> {
-        let (plan, mut unlogged) = (&comparison.plan, Unlogged::Nothing);
+        let plan = &comparison.plan;
+        let mut unlogged = Unlogged::Nothing;
         for (source_idx, start) in &self.0 {
             let source = checkout.servers.sources.get(*source_idx).await?;
             let end = source.binlog_end().await?.position;
@@ -92,7 +93,8 @@ impl Window {
 impl Ancestor {
     fn cascade(&self, binlog: &mut Binlog, event: &RowsEvent) -> Unlogged {
         let keeps_keys = |[before, after]: Images<'_>| {
-            let (before, after) = (before?, after?);
+            let before = before?;
+            let after = after?;
             self.referenced.iter().all(|at| before.get(*at) == after.get(*at)).then_some(())
         };
         match event.kind {

@@ -74,7 +74,8 @@ impl Inbox {
     /// Waits until [`has_news`](Self::has_news). A request is left to the next session in `unanswered`. Cancel safe.
     pub(crate) async fn wait_for_news(&mut self) {
         let Self { progress, requests, unanswered, seen_detachments, suspicions, .. } = self;
-        let (seen_detachments, suspicions) = (&*seen_detachments, &*suspicions);
+        let seen_detachments = &*seen_detachments;
+        let suspicions = &*suspicions;
         let reported =
             async { progress.wait_for(|progress| is_news(progress, seen_detachments, suspicions)).await.is_ok() };
         tokio::select! {
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_waiting_validator_is_woken_by_work_and_not_by_progress() {
-        let ((handle, mut inbox), table) = (Handle::new(), TableName::new("shop", "orders"));
+        let (handle, mut inbox) = Handle::new();
+        let table = TableName::new("shop", "orders");
         let is_woken = |inbox: &mut Inbox| inbox.wait_for_news().now_or_never().is_some();
         handle.set_applied(Applied { prepared: vec!["xid".to_owned()], ..Applied::default() });
         assert!(!is_woken(&mut inbox));

@@ -58,7 +58,9 @@ impl<'a> Batch<'a> {
         let mut batch =
             Self { comparison, seen, rows: BTreeMap::new(), hashes: BTreeMap::new(), unlogged: Unlogged::Nothing };
         let n_detachments = count_detachments(checkout, comparison).await?;
-        let (mut window, mut hold, plan) = (Window::default(), None, &comparison.plan);
+        let mut window = Window::default();
+        let mut hold = None;
+        let plan = &comparison.plan;
         for step in STEPS {
             match step {
                 RepairStep::OpenWindow => window = Window::open(checkout, comparison).await?,
@@ -102,7 +104,8 @@ impl<'a> Batch<'a> {
     }
 
     pub(super) fn statements(&self, subtask: &Subtask, key: &Key) -> OrRefusal<Vec<SqlWrite>> {
-        let (Comparison { entry, plan, .. }, action) = (self.comparison, self.action(key));
+        let Comparison { entry, plan, .. } = self.comparison;
+        let action = self.action(key);
         // The hold does not pause other sources, which could write a row with this key meanwhile. A unique key prevents
         // that, unless they are in safe mode and overwrite the row with REPLACE.
         let is_replaceable = |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));

@@ -67,8 +67,10 @@ impl Blocker {
 }
 
 async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker>> {
-    let (mut store, mut blockers) = (ValidationStore::connect(&subtask.config).await?, Vec::new());
-    let (mut open, is_shard) = (open_differences(&mut store, &subtask).await?, change.mapping().is_shard());
+    let mut store = ValidationStore::connect(&subtask.config).await?;
+    let mut blockers = Vec::new();
+    let mut open = open_differences(&mut store, &subtask).await?;
+    let is_shard = change.mapping().is_shard();
     // Rows that move between shards cause many transient errors, which must stay cheap.
     if (is_shard && open.is_empty()) || store.settings().await?.is_cut_over {
         return Ok(blockers);
@@ -121,7 +123,8 @@ async fn open_differences(
     store: &mut ValidationStore,
     subtask: &Subtask,
 ) -> Result<Vec<(SubtaskId, StoredDifference)>> {
-    let (open, mut all) = (Selection { states: Some(&DifferenceState::OPEN), ..Selection::default() }, Vec::new());
+    let open = Selection { states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    let mut all = Vec::new();
     for config in subtask.peers.iter().chain([&subtask.config]) {
         store.switch_to(&config.id);
         all.extend(store.differences(open, 2 * MAX_DIFFERENCES).await?.into_iter().map(|it| (config.id.clone(), it)));
@@ -130,13 +133,17 @@ async fn open_differences(
 }
 
 async fn read(servers: &mut Servers, comparison: &Comparison, collision: &Collision) -> Result<Option<CollidingRow>> {
-    let (plan, Collision { condition, is_identical, .. }) = (&comparison.plan, collision);
-    let (reader, found_at, mut found) = (&plan.target, clock::wall(), None);
+    let plan = &comparison.plan;
+    let Collision { condition, is_identical, .. } = collision;
+    let reader = &plan.target;
+    let found_at = clock::wall();
+    let mut found = None;
     let sql =
         reader.select(condition).replacen("SELECT ", &format!("SELECT {}, {is_identical}, ", reader.key_hash()), 1);
     let take = |values: &[Option<&[u8]>]| {
         let [Some(hash), is_identical, compared @ ..] = values else { return };
-        let (mut row, mut seen) = (Row::default(), Observation::default());
+        let mut row = Row::default();
+        let mut seen = Observation::default();
         reader.read(compared, &mut row);
         seen.target.add(&row);
         let hashes = BTreeSet::from([String::from_utf8_lossy(hash).into_owned()]);

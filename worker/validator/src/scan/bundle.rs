@@ -49,7 +49,8 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
             && source == target
             && source.n_rows() < ROW_LIMIT
         {
-            let (table, n_rows) = (comparison.name().clone(), source.n_rows());
+            let table = comparison.name().clone();
+            let n_rows = source.n_rows();
             equal.push(EqualTable { table, n_rows, notes: notes(&job, comparison) });
         }
     }
@@ -59,11 +60,13 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
 
 /// The comparisons of those tables whose columns can all be compared.
 async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec<Arc<Comparison>>> {
-    let (source, target) = (checkout.servers.sources.get(OWN).await?, &mut checkout.servers.target);
+    let source = checkout.servers.sources.get(OWN).await?;
+    let target = &mut checkout.servers.target;
     let (names, targets): (Vec<_>, Vec<_>) = entries.iter().map(|it| (&it.shard.name, &it.shard.target)).unzip();
     let (of_source, of_target) = tokio::try_join!(source.create_tables(&names), target.create_tables(&targets))?;
     let planned = entries.iter().zip(of_source).zip(of_target).filter_map(|((entry, of_source), of_target)| {
-        let (shards, target) = (vec![entry.shard.clone()], (target.facts(), of_target.as_deref()));
+        let shards = vec![entry.shard.clone()];
+        let target = (target.facts(), of_target.as_deref());
         entry.plan_from(Scope::Table, (shards, &[of_source?]), target, &checkout.context.subtask).ok()
     });
     Ok(planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect())

@@ -75,7 +75,8 @@ pub(crate) async fn digests(
     only: Option<BTreeSet<usize>>,
 ) -> Result<[Digest; 2]> {
     let range = Rows::Range(chunk);
-    let (mut of_source, mut of_target) = (Digest::new(only.clone()), Digest::new(only));
+    let mut of_source = Digest::new(only.clone());
+    let mut of_target = Digest::new(only);
     match (traversal.looks_up, traversal.driver) {
         (false, _) => {
             tokio::try_join!(source.read(range, &mut of_source), target.read(range, &mut of_target))?;

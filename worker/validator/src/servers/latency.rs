@@ -16,7 +16,8 @@ pub(crate) struct Latency {
 impl Latency {
     /// Awaits a request of one round trip. Meanwhile it is a reader of `limiter`, and not the application's load.
     pub(crate) async fn request<T>(&mut self, limiter: &Limiter, request: impl Future<Output = T>) -> T {
-        let (_reader, began) = (limiter.pacer(), Instant::now());
+        let _reader = limiter.pacer();
+        let began = Instant::now();
         let reply = request.await;
         let round_trip = began.elapsed().min(self.round_trip.unwrap_or(Duration::MAX));
         (self.round_trip, self.waited) = (Some(round_trip), self.waited + round_trip);

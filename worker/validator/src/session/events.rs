@@ -39,7 +39,8 @@ impl Session<'_> {
         self.note_detachments();
         // Events of a job that was stopped meanwhile are ignored. `epoch` is this worker's fencing token for writes to
         // `store`, the validator's tables in the target.
-        let (Some(kind), epoch) = (self.jobs.kind(id).cloned(), self.subtask.epoch) else { return Ok(()) };
+        let Some(kind) = self.jobs.kind(id).cloned() else { return Ok(()) };
+        let epoch = self.subtask.epoch;
         match event {
             Event::Differences(table, differences) => {
                 self.store.report(epoch, &differences).await?;

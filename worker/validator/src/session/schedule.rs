@@ -124,7 +124,8 @@ impl Session<'_> {
 
     /// Detached and stuck tables do not keep the others from their next pass.
     fn is_pass_complete(&self) -> bool {
-        let (progress, repeats) = (self.inbox.progress.borrow(), self.status.mode == Mode::Full);
+        let progress = self.inbox.progress.borrow();
+        let repeats = self.status.mode == Mode::Full;
         let mut unfinished = self.ledger.tables().filter(|it| it.pass < self.status.pass).map(|it| &it.source);
         unfinished.all(|table| repeats && (progress.is_detached(table) || self.ledger.is_stuck(table)))
     }
@@ -156,7 +157,8 @@ impl Session<'_> {
             return Ok(());
         }
         let mut servers = Servers { sources: self.context.pool.new_sources(), ..self.context.pool.take().await? };
-        let (catalog, former) = (Arc::new(Catalog::list(&self.subtask, &mut servers).await?), self.context.catalog());
+        let catalog = Arc::new(Catalog::list(&self.subtask, &mut servers).await?);
+        let former = self.context.catalog();
         self.context.pool.put_back(Servers { sources: self.context.pool.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
@@ -198,7 +200,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn start_scans(&mut self) -> Result<()> {
-        let (catalog, parallelism) = (self.context.catalog(), self.subtask.parallelism());
+        let catalog = self.context.catalog();
+        let parallelism = self.subtask.parallelism();
         // Scans that replication has requested (`inbox.unanswered`) may use twice the parallelism, so that they do not
         // wait for large tables.
         while let Some(next) = self.queue.front()
@@ -222,7 +225,8 @@ impl Session<'_> {
 
     /// Starts one job for `first` and for the small tables among the next in the queue.
     async fn start_bundle(&mut self, catalog: &Catalog, first: Arc<Entry>) -> Result<()> {
-        let (mut tables, mut entries) = (BTreeSet::from([first.shard.name.clone()]), vec![first]);
+        let mut tables = BTreeSet::from([first.shard.name.clone()]);
+        let mut entries = vec![first];
         for table in self.queue.iter().filter(|table| self.is_ready(table)).take(BUNDLE_LOOKAHEAD) {
             let entry = catalog.tables.get(table).filter(|it| self.may_join(&entries, it));
             entries.extend(entry.filter(|_| tables.insert(table.clone())).cloned());
@@ -241,7 +245,8 @@ impl Session<'_> {
 
     /// Returns the scan's cursor.
     fn begin_scan(&mut self, table: &TableName) -> Option<(usize, Option<RowKey>)> {
-        let (cursor, config) = (self.ledger.begin_scan(table, clock::wall()), &self.subtask.config);
+        let cursor = self.ledger.begin_scan(table, clock::wall());
+        let config = &self.subtask.config;
         if config.scans_replica {
             self.ledger.note_replica(table, format!("{}:{}", config.scan_from().host, config.scan_from().port));
         }

@@ -75,7 +75,9 @@ fn a_set_that_the_column_cannot_hold_is_refused_before_it_is_sent() {
 
 #[test]
 fn resume_starts_after_the_largest_watermark_of_any_row_and_skips_what_is_committed_above_it() {
-    let (mut a, mut b, mut unused) = (row(0), row(1), row(2));
+    let mut a = row(0);
+    let mut b = row(1);
+    let mut unused = row(2);
     commit(&mut unused, 0, &[2, 9]);
     commit(&mut a, 0, &[1, 4]);
     commit(&mut b, 2, &[3, 6]);
@@ -93,7 +95,8 @@ fn resume_of_no_rows_is_nothing_and_of_untouched_rows_is_fresh() {
 
 #[test]
 fn of_equal_watermarks_the_later_location_wins() {
-    let (mut a, mut b) = (row(0), row(1));
+    let mut a = row(0);
+    let mut b = row(1);
     commit(&mut a, 0, &[]);
     let mut idle = progress(0, &[]);
     idle.low_watermark_location = at(900);

@@ -47,7 +47,8 @@ fn changes_are_repeated_as_far_as_dm_may_have_come() {
 
 #[test]
 fn a_schema_change_in_progress_is_refused_whatever_is_accepted() {
-    let (paused, names) = (left(Some(100)), vec!["t".to_owned()]);
+    let paused = left(Some(100));
+    let names = vec!["t".to_owned()];
     for stored in [
         StoredCheckpoint { shard_ddls: names.clone(), ..paused.clone() },
         StoredCheckpoint { ghost_tables: names, ..paused },
@@ -110,11 +111,13 @@ fn a_gtid_set_that_is_not_the_one_of_its_position_is_refused() {
 fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
     let gtids = ["0-1-7", "0-77-900", "0-78-5", "0-78-6", "0-77-901", "0-1-8"];
     let binlog: Vec<Location> = (1..).zip(gtids).map(|(n, gtid)| with_gtids(100 * n, gtid)).collect();
-    let (n, table) = (binlog.len(), TableName::new("s", "t"));
+    let n = binlog.len();
+    let table = TableName::new("s", "t");
     for (global, of_table) in (0..n).flat_map(|global| (0..n).map(move |of_table| (global, of_table))) {
         for exit in (global.max(of_table)..n).map(Some).chain([None]) {
             let stored = checkpoint(&binlog[global], exit.map(|exit| &binlog[exit]), &binlog[of_table]);
-            let (situation, until) = (source(&binlog, &stored), exit.unwrap_or(n - 1));
+            let situation = source(&binlog, &stored);
+            let until = exit.unwrap_or(n - 1);
             for (own, location) in binlog.iter().enumerate() {
                 let with_own = Situation { own: Some(location.clone()), ..situation.clone() };
                 assert_eq!(decide(&stored, &with_own).is_ok(), own <= global, "{own} {stored:?}");
@@ -169,7 +172,8 @@ fn after_a_failover_dm_is_behind_us_by_the_order_of_the_binlog() {
 
 #[test]
 fn a_higher_number_of_another_server_does_not_end_a_replay() {
-    let (at, binlog) = (with_gtids(123, "0-1-900"), [with_gtids(900, "0-2-9")]);
+    let at = with_gtids(123, "0-1-900");
+    let binlog = [with_gtids(900, "0-2-9")];
     let stored = checkpoint(&at, None, &at);
     assert_eq!(outcome(&stored, |it| *it = source(&binlog, &stored)), "60566");
     for is_accepted in [false, true] {
@@ -192,7 +196,9 @@ fn a_row_from_before_a_failover_is_not_ahead() {
 
 #[test]
 fn on_another_server_of_mariadb_changes_are_only_repeated_if_accepted() {
-    let (at, old, binlog) = (with_gtids(123, "0-1-5"), with_gtids(50, "0-7-900"), [with_gtids(900, "0-2-9")]);
+    let at = with_gtids(123, "0-1-5");
+    let old = with_gtids(50, "0-7-900");
+    let binlog = [with_gtids(900, "0-2-9")];
     let with = |exit: Option<&Location>, accepts_replay, lacks_gtids| {
         let stored = checkpoint(&at, exit, &old);
         outcome(&stored, |it| *it = Situation { accepts_replay, lacks_gtids, ..source(&binlog, &stored) })

@@ -219,7 +219,8 @@ impl Applier {
     }
 
     fn attempt_at(&self, row_version: u64, batch_crc: u32) -> Attempt {
-        let (cluster_id, epoch) = (self.target.cluster_id.clone(), self.target.epoch);
+        let cluster_id = self.target.cluster_id.clone();
+        let epoch = self.target.epoch;
         Attempt { applier: self.applier, cluster_id, epoch, row_version, batch_crc }
     }
 
@@ -356,7 +357,8 @@ impl Applier {
             return self.send(attempt, guard, statements).await;
         }
         // Insert the SETs, and record where each original statement ends up, to map results and errors back.
-        let (mut all, mut positions) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut positions = Vec::new();
         for (at, setting) in settings().enumerate() {
             all.extend(setting.map(SqlWrite::new));
             if let Some(statement) = statements.get(at) {
@@ -431,7 +433,8 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return packet::Results::failed(closed());
         };
-        let (conn, silence) = (&mut connected.conn, self.answer_timeout);
+        let conn = &mut connected.conn;
+        let silence = self.answer_timeout;
         let results = async {
             match request {
                 RoundTrip::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
@@ -542,7 +545,8 @@ fn requests<'a>(
     statements: &'a [SqlWrite],
     max_bytes: usize,
 ) -> Box<dyn Iterator<Item = RoundTrip<'a>> + Send + 'a> {
-    let (mut runs, mut plain) = (Vec::new(), lead.to_vec());
+    let mut runs = Vec::new();
+    let mut plain = lead.to_vec();
     for statement in statements {
         match statement.script.as_deref() {
             Some(script) => runs.push((std::mem::take(&mut plain), Some(RoundTrip::Script(script)))),

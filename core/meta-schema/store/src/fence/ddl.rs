@@ -123,7 +123,8 @@ impl Applier {
         also: &[SqlWrite],
         notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> ApplierOutcome {
-        let (mut n_tries, mut pauses) = (0, Self::DDL_PAUSES);
+        let mut n_tries = 0;
+        let mut pauses = Self::DDL_PAUSES;
         loop {
             if let Err(outcome) = self.open().await {
                 return outcome;
@@ -339,7 +340,8 @@ impl Applier {
                 error: Error::Query { doing: "look at a table", source: closed() },
             });
         };
-        let (is_step, waiting) = (as_row_step(&sent.statement).is_some(), &self.waiting);
+        let is_step = as_row_step(&sent.statement).is_some();
+        let waiting = &self.waiting;
         let looked = async {
             let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
                 StatementState::Runs { connection: Some(id) } => {

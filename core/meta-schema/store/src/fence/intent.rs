@@ -97,7 +97,8 @@ pub async fn running_in_task(
     first: SequenceNumber,
     min_age: Duration,
 ) -> Result<Vec<(SequenceNumber, TableName, String)>> {
-    let (is_tidb, is_step) = (product == Product::TiDb, row_step::IS_STEP);
+    let is_tidb = product == Product::TiDb;
+    let is_step = row_step::IS_STEP;
     let condition = if is_tidb {
         is_step.to_owned()
     } else {

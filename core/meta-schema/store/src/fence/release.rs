@@ -30,7 +30,8 @@ pub async fn adopt(target: &FenceTarget) -> Result<()> {
 }
 
 async fn assign(target: &FenceTarget, owned: &str, owner: &ClusterId) -> Result<()> {
-    let (table, rows) = (target.table(PROGRESS), format!("{} AND {owned}", target.condition()));
+    let table = target.table(PROGRESS);
+    let rows = format!("{} AND {owned}", target.condition());
     let mut conn = target.connector().connect().await?;
     // Read first, because the UPDATE would wait for the row locks of another owner.
     let found = match conn.query_first::<u8, _>(format!("SELECT 1 FROM {table} WHERE {rows}")).await {
@@ -38,7 +39,8 @@ async fn assign(target: &FenceTarget, owned: &str, owner: &ClusterId) -> Result<
         found => found.map_err(Error::query("read the owner of the progress rows"))?,
     };
     if found.is_some() {
-        let (owner, epoch) = (literal(owner.as_str()), target.epoch);
+        let owner = literal(owner.as_str());
+        let epoch = target.epoch;
         for sql in
             [format!("UPDATE {table} SET cluster_id = {owner}, epoch = {epoch} WHERE {rows}"), "COMMIT".to_owned()]
         {

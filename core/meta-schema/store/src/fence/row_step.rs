@@ -28,7 +28,8 @@ pub(super) fn done_sql(target: &FenceTarget, step: &Intent) -> String {
 ///
 /// The user lock does not prove its end: a tidb-server that freezes loses the lock, and continues when it wakes up.
 pub(super) async fn settle(conn: &mut Conn, target: &FenceTarget, step: &Intent) -> Result<bool> {
-    let (table, row) = (target.table(tables::INTENT), row(target, step));
+    let table = target.table(tables::INTENT);
+    let row = row(target, step);
     let sql = format!("UPDATE {table} SET state = 'open' WHERE {row} AND state = 'sent'");
     // On TiDB, only a statement inside a transaction is sure to wait for the lock of a step that commits.
     for sql in ["BEGIN", &sql, "COMMIT"] {

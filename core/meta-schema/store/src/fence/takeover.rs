@@ -70,7 +70,8 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         slicing: options.slicing,
         from_foreign_cluster: options.from_foreign_cluster,
     });
-    let (mut pauses, mut has_conflicted) = (CONFLICT_PAUSES, false);
+    let mut pauses = CONFLICT_PAUSES;
+    let mut has_conflicted = false;
     loop {
         let step = takeover.step();
         if step == TakeoverStep::LockRows && std::mem::take(&mut has_conflicted) {

@@ -69,7 +69,8 @@ pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
             "{column} IN ({name}, LOWER({name})) AND (@@lower_case_table_names > 0 OR CAST({column} AS BINARY) = {name})"
         )
     };
-    let (schema, name) = (same("table_schema", &table.schema), same("table_name", &table.table));
+    let schema = same("table_schema", &table.schema);
+    let name = same("table_name", &table.table);
     Ok(!select(conn, format!("SELECT 1 FROM information_schema.tables WHERE {schema} AND {name}")).await?.is_empty())
 }
 

@@ -120,7 +120,8 @@ async fn write_rows(
         Some(_) => is_ready = false,
         None => {}
     }
-    let (global, writer) = (TableName::new("", ""), LastWriter::Ours(target.epoch).to_table_info());
+    let global = TableName::new("", "");
+    let writer = LastWriter::Ours(target.epoch).to_table_info();
     if !is_ready {
         // The checkpoint stays where it is, but its exit point is not true any more.
         let Some(before) = before else { return Ok(TrailingCopyOutcome::Skipped) };
@@ -138,7 +139,8 @@ async fn write_rows(
 }
 
 async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
-    let (table, condition) = (target.table(PREPARED), target.condition());
+    let table = target.table(PREPARED);
+    let condition = target.condition();
     Ok(!select(conn, format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"))
         .await?
         .is_empty())
@@ -168,7 +170,8 @@ async fn write_tables(
     }
     let mut statements = Vec::new();
     for table in outdated.into_keys() {
-        let (schema, name) = (literal(&table.schema), literal(&table.table));
+        let schema = literal(&table.schema);
+        let name = literal(&table.table);
         statements.push(format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)));
     }
     for (table, create_sql, digest) in changed {
@@ -187,7 +190,8 @@ async fn execute_all(conn: &mut Conn, statements: Vec<String>) -> Result<()> {
     const DOING: &str = "write the checkpoints of tables";
     let mut statements = statements.into_iter().peekable();
     while let Some(first) = statements.next() {
-        let (mut n_bytes, mut request) = (first.len(), vec![first]);
+        let mut n_bytes = first.len();
+        let mut request = vec![first];
         while let Some(sql) = statements.next_if(|sql| n_bytes + sql.len() < PACKET_BYTES) {
             n_bytes += sql.len();
             request.push(sql);

@@ -63,7 +63,8 @@ impl ValidationStore {
 
     /// Deletes differences, and returns their number.
     pub async fn clear(&mut self, selection: Selection<'_>) -> Result<u64> {
-        let (table, own) = (self.scope.table(DIFFERENCE), self.scope.condition());
+        let table = self.scope.table(DIFFERENCE);
+        let own = self.scope.condition();
         self.write(&format!("DELETE FROM {table} WHERE {own} {}", selection.to_sql())).await
     }
 }

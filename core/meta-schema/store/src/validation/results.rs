@@ -24,7 +24,8 @@ impl ValidationStore {
         if self.select::<u64>("epoch", PROGRESS, &format!("AND epoch = {epoch} LIMIT 1")).await?.is_empty() {
             return Ok(());
         }
-        let (table, key) = (self.scope.table(VALIDATION), self.scope.key());
+        let table = self.scope.table(VALIDATION);
+        let key = self.scope.key();
         let sql = format!(
             "INSERT INTO {table} (task, source, epoch) VALUES ({key}, {epoch}) \
              ON DUPLICATE KEY UPDATE epoch = IF(epoch = {former}, {epoch}, GREATEST(epoch, {epoch}))"
@@ -39,7 +40,9 @@ impl ValidationStore {
 
     /// Call it after the tables and differences that `status` accounts for are saved.
     pub async fn save_status(&mut self, epoch: Epoch, status: &Status) -> Result<()> {
-        let (table, own, status) = (self.scope.table(VALIDATION), self.scope.condition(), literal(&encode(status)));
+        let table = self.scope.table(VALIDATION);
+        let own = self.scope.condition();
+        let status = literal(&encode(status));
         self.write(&format!("UPDATE {table} SET status = {status} WHERE {own} AND epoch = {epoch}")).await.map(drop)
     }
 
@@ -67,7 +70,8 @@ impl ValidationStore {
         const REOPENS: &str = "state IN ('resolved', 'repaired') AND changed_at <= VALUES(changed_at)";
         let row = |it: &Difference| {
             let hash = key_hash(it);
-            let (name, detail) = (name_columns(&it.source), literal(&encode(it)));
+            let name = name_columns(&it.source);
+            let detail = literal(&encode(it));
             format!("{name}, '{hash}' c, 'open' d, {} e, '' f, {detail} g", it.found_at)
         };
         let update = format!(
@@ -98,7 +102,8 @@ impl ValidationStore {
         {
             let accepted: Difference = decode(DIFFERENCE, "detail", &detail)?;
             if by_hash.get(&hash).is_some_and(|later| !accepted.includes(later)) {
-                let (table, is_owner) = (self.scope.table(DIFFERENCE), self.is_owner(epoch));
+                let table = self.scope.table(DIFFERENCE);
+                let is_owner = self.is_owner(epoch);
                 self.write(&format!("UPDATE {table} SET key_hash = '{id}' WHERE id = {id} AND {is_owner}")).await?;
             }
         }

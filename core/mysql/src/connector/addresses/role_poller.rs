@@ -98,7 +98,8 @@ impl RolePoller {
                     continue;
                 }
             };
-            let (asked, limit) = (Box::pin(ask(server.config.clone(), kept)), Connector::CONNECT_TIMEOUT);
+            let asked = Box::pin(ask(server.config.clone(), kept));
+            let limit = Connector::CONNECT_TIMEOUT;
             let silent = Error::Timeout { seconds: limit.as_secs() };
             self.requests.spawn(async move { (idx, timeout(limit, asked).await.unwrap_or(Err(silent))) });
         }
@@ -178,7 +179,8 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
         return Ok(session);
     }
     let mut conn = Connector::new(&server, Purpose::Check).without_function_check().connect_and_set_up().await?;
-    let (facts, mut tidb_servers) = (facts(&mut conn).await?, None);
+    let facts = facts(&mut conn).await?;
+    let mut tidb_servers = None;
     if facts.is_tidb {
         let ids = typed::rows(&mut conn, "SELECT ddl_id FROM information_schema.tidb_servers_info").await;
         tidb_servers = Some(ids.map_err(Error::query(DOING))?.into_iter().collect::<BTreeSet<String>>());

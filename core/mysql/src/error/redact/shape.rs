@@ -10,7 +10,8 @@ const MAX_CHARS: usize = 512;
 /// The shape of a statement, short enough for a message. Of an INSERT, only the first row is shown.
 pub fn shape(sql: &[u8]) -> String {
     let mut shape = String::new();
-    let (mut rest, mut n_chars) = (sql, 0);
+    let mut rest = sql;
+    let mut n_chars = 0;
     while let Some((first, after)) = rest.split_first() {
         let (n_bytes, shown) = match first {
             b'\'' | b'"' => (quoted(rest, *first, true), false),

@@ -117,8 +117,11 @@ fn event(kind: u8, end: u32, flags: u8, n_bytes: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
-    let (rotate, format) = (event(4, 0, 0x20, 40), event(15, 104, 0, 100));
-    let (before, last, wanted) = (event(2, 154, 0, 50), event(2, 214, 0, 60), event(2, 264, 0, 50));
+    let rotate = event(4, 0, 0x20, 40);
+    let format = event(15, 104, 0, 100);
+    let before = event(2, 154, 0, 50);
+    let last = event(2, 214, 0, 60);
+    let wanted = event(2, 264, 0, 50);
     let all = [&rotate, &format, &before, &event(27, 154, 0, 30), &last, &wanted];
     let sent_by_server = |events: &[&Vec<u8>]| {
         let parts = events.iter().enumerate().map(|(n, event)| part(n as u8, &[&[0], event.as_slice()].concat()));

@@ -42,7 +42,8 @@ impl Entry {
         {
             return Err("no clause is of this class".to_owned());
         }
-        let (mut tables, mut parents) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut parents = Vec::new();
         for table in &statement.tables {
             let text = &statement.text()[table.span.start..table.span.end];
             if !text.contains(table.table.as_str()) && !text.contains(['`', '"']) {

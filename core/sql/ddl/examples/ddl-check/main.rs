@@ -28,7 +28,8 @@ fn main() -> ExitCode {
 /// The share of accepted statements in all, by dialect and by class, and the ids of the others.
 fn report(corpus: &str) -> Result<String, String> {
     let mut groups: BTreeMap<String, Vec<bool>> = BTreeMap::new();
-    let (mut all, mut refused) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut refused = Vec::new();
     for (number, line) in (1..).zip(corpus.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let entry: Entry = serde_json::from_str(line).map_err(|error| format!("line {number}: {error}"))?;
         let checked = entry.check();

@@ -166,7 +166,8 @@ fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, O
 }
 
 fn text_cast(table: &Table, at: usize, prefix: Option<u32>) -> Option<Cast> {
-    let (charset, collation) = (table.column_charset(at)?, table.column_collation(at));
+    let charset = table.column_charset(at)?;
+    let collation = table.column_collation(at);
     let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
         return None;

@@ -20,7 +20,8 @@ enum Store {
 pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     use EventKind as E;
     let changes_sign = old.unsigned != new.unsigned;
-    let (old, new) = (&old.data_type, &new.data_type);
+    let old = &old.data_type;
+    let new = &new.data_type;
     if let (Some(a), Some(b)) = (old.integer_bytes(), new.integer_bytes()) {
         let changed = if a == b { E::PrecisionDecrease } else { E::ValueRangeDecrease };
         return (b < a || changes_sign).then_some(changed);

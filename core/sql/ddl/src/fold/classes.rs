@@ -83,7 +83,8 @@ impl Classes {
     }
 
     fn list(&self, entry: u32) -> &[u32] {
-        let (offset, length) = ((entry & !LIST) as usize >> 5, entry as usize & 31);
+        let offset = (entry & !LIST) as usize >> 5;
+        let length = entry as usize & 31;
         self.lists.get(offset..offset + length).unwrap_or_default()
     }
 
@@ -96,7 +97,8 @@ impl Classes {
                 LIST | offset << 5 | tokens.len() as u32
             }
         };
-        let (index, outside) = (c as usize / PAGE, self.outside);
+        let index = c as usize / PAGE;
+        let outside = self.outside;
         if let Some(page) = self.pages.get_mut(index) {
             let first = (index * PAGE) as u32;
             let page =
@@ -165,7 +167,9 @@ impl Classes {
 /// Decomposes a Hangul syllable into its letters (jamo). Servers compare both forms as equal.
 fn jamo(syllable: u32) -> Vec<u32> {
     let index = syllable.wrapping_sub(0xAC00);
-    let (lead, vowel, tail) = (0x1100 + index / 588, 0x1161 + index % 588 / 28, 0x11A7 + index % 28);
+    let lead = 0x1100 + index / 588;
+    let vowel = 0x1161 + index % 588 / 28;
+    let tail = 0x11A7 + index % 28;
     if tail == 0x11A7 { vec![lead, vowel] } else { vec![lead, vowel, tail] }
 }
 

@@ -148,7 +148,8 @@ impl<'a> CharsetClauses<'a> {
     /// Edits that replace `CHARACTER SET DEFAULT` with the source database's charset. The target database may have a
     /// different charset when the statement runs there.
     fn named_default(&self, schema: &SchemaDefaults) -> Vec<(Span, String)> {
-        let (source, collation) = (self.source, schema.collation.as_deref());
+        let source = self.source;
+        let collation = schema.collation.as_deref();
         let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else { return Vec::new() };
         let edit = |at: usize| {
             let tokens = &source.lexed.tokens;

@@ -118,7 +118,8 @@ impl Piece {
     /// # Errors
     /// As [`pieces`]; it does not fail for a statement that was parsed before.
     pub fn without_ignored_keys(self, before: Option<&Table>, unnamed: ForeignKeyFate) -> Result<Option<Self>, Error> {
-        let (source, found) = (&self.statement.source, Definitions::of(&self.statement.body, before));
+        let source = &self.statement.source;
+        let found = Definitions::of(&self.statement.body, before);
         let is = |at: usize, word: &str| {
             source.lexed.tokens.get(at).is_some_and(|it| source.raw(it).eq_ignore_ascii_case(word))
         };

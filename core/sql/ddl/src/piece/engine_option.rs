@@ -50,7 +50,10 @@ fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
     if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
         return Vec::new();
     }
-    let (mut options, mut depth, mut is_partitioned, mut is_column) = (Vec::new(), 0_u32, false, false);
+    let mut options = Vec::new();
+    let mut depth = 0_u32;
+    let mut is_partitioned = false;
+    let mut is_column = false;
     let source = &statement.source;
     let tokens = &source.lexed.tokens;
     for (at, token) in tokens.iter().enumerate() {
@@ -73,7 +76,9 @@ fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
 
 /// The edits that make the table transactional, in text order; empty for most statements.
 pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
-    let (source, mut edits, mut is_replaced) = (&statement.source, Vec::new(), false);
+    let source = &statement.source;
+    let mut edits = Vec::new();
+    let mut is_replaced = false;
     for (token, value, depth) in options(statement) {
         if matches!(value.kind, TokenKind::Symbol(_)) {
             continue;

@@ -109,7 +109,8 @@ impl TokenizedText {
             return false;
         }
         let tokens = &self.lexed.tokens;
-        let (before, after) = (at.checked_sub(1).and_then(|at| tokens.get(at)), tokens.get(at + 1));
+        let before = at.checked_sub(1).and_then(|at| tokens.get(at));
+        let after = tokens.get(at + 1);
         !self.is_of_grammar(&word, before, after)
     }
 

@@ -281,7 +281,8 @@ impl Split<'_> {
     fn alter_table_with(&self, alter: &AlterTable, clauses: &[&AlterClause]) -> Option<String> {
         let subject = self.names.first()?;
         clauses.first()?;
-        let (mut text, edits) = (head(alter, subject), self.edits(&[]));
+        let mut text = head(alter, subject);
+        let edits = self.edits(&[]);
         for (at, clause) in clauses.iter().enumerate() {
             text.push_str(if at == 0 { " " } else { self.separator(clause) });
             text.push_str(&self.whole_clause(clause, &edits));

@@ -26,7 +26,10 @@ impl Condition {
             return Err("an SQL expression without version comments");
         }
         let text = without_comments(text, &context).map_err(|_| CLOSED)?;
-        let (mut sql, mut copied, mut depth, mut previous) = (String::new(), 0, 0_usize, "");
+        let mut sql = String::new();
+        let mut copied = 0;
+        let mut depth = 0_usize;
+        let mut previous = "";
         for token in lex(&text, &context).map_err(|_| CLOSED)?.tokens {
             let raw = &text[token.span.start..token.span.end];
             match token.kind {

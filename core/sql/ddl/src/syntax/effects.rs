@@ -279,7 +279,9 @@ impl Parser<'_> {
 
     /// The tables of a join. Derived tables are not updatable, and are left out.
     fn table_references(&mut self, schema: &str) -> Option<Vec<Reference>> {
-        let (mut references, mut depth, mut expects_table) = (Vec::new(), 0_usize, true);
+        let mut references = Vec::new();
+        let mut depth = 0_usize;
+        let mut expects_table = true;
         while !self.ended() && !self.is_symbol(0, ';') && !self.is_any(0, &AFTER_TABLES) {
             if self.is_symbol(0, ')') {
                 let Some(outer) = depth.checked_sub(1) else { break };

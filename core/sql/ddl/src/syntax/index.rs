@@ -132,7 +132,9 @@ impl Parser<'_> {
 
     /// `(parts) options`. Of the options, only visibility matters to the table definition.
     pub(crate) fn index_body(&mut self, name: String, kind: IndexKind) -> Result<IndexDef, Error> {
-        let (parts, mut invisible, mut implicit) = (self.index_parts()?, false, false);
+        let parts = self.index_parts()?;
+        let mut invisible = false;
+        let mut implicit = false;
         while !self.at_item_end() && !self.at_partitioning() {
             if self.take(&["NOT", "IGNORED"]) || self.take(&["VISIBLE"]) {
                 invisible = false;
@@ -192,7 +194,8 @@ impl Parser<'_> {
     pub(crate) fn references(&mut self, role: TableRole) -> Result<ForeignKey, Error> {
         let table = self.table(role)?;
         let parent_columns = if self.is_symbol(0, '(') { self.column_names()? } else { Vec::new() };
-        let (mut on_delete, mut on_update) = (ReferentialAction::default(), ReferentialAction::default());
+        let mut on_delete = ReferentialAction::default();
+        let mut on_update = ReferentialAction::default();
         loop {
             if self.take(&["MATCH"]) {
                 self.skip_one()?;
@@ -206,7 +209,9 @@ impl Parser<'_> {
         }
         let (parent_schema, parent_table) =
             self.tables.get(table).map(|t| (t.schema.clone(), t.table.clone())).unwrap_or_default();
-        let (name, index_name, columns) = (None, None, Vec::new());
+        let name = None;
+        let index_name = None;
+        let columns = Vec::new();
         Ok(ForeignKey {
             name,
             index_name,

@@ -441,7 +441,8 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
     if sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) {
         return raw.replace('\\', r"\\");
     }
-    let (mut out, mut chars) = (String::with_capacity(raw.len()), raw.chars());
+    let mut out = String::with_capacity(raw.len());
+    let mut chars = raw.chars();
     while let Some(c) = chars.next() {
         let escaped = if c == '\\' { chars.next() } else { None };
         out.push(escaped.filter(|quote| raw.ends_with(*quote)).unwrap_or(c));
@@ -453,7 +454,8 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
 /// Rewrites the strings of a printed definition, which are for the default `sql_mode`, so that they have the same values
 /// in `sql_mode`.
 pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
-    let (mut out, mut at) = (String::with_capacity(printed.len()), 0);
+    let mut out = String::with_capacity(printed.len());
+    let mut at = 0;
     for Token { kind, span, .. } in lex(printed, &ParseContext::default()).unwrap_or_default().tokens {
         let raw = printed[span.start..span.end].trim_start_matches(['n', 'N']);
         if kind == TokenKind::Text && sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) && raw.contains('\\') {

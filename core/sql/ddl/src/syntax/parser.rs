@@ -48,7 +48,8 @@ impl TokenizedText {
     pub(crate) fn slice_with(&self, run: Range<usize>, edits: &[(Span, String)]) -> String {
         let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default();
         let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return String::new() };
-        let (mut start, mut end) = (first.span.start, last.span.end);
+        let mut start = first.span.start;
+        let mut end = last.span.end;
         let mut cut = false;
         let one_comment = first.comment.is_some() && tokens.iter().all(|t| t.comment == first.comment);
         for comment in self.lexed.comments.iter().filter(|c| c.first_token < run.end && c.end_token > run.start) {
@@ -195,7 +196,8 @@ impl<'a> Parser<'a> {
 
     /// The name of a charset or collation, in lower case. It is a plain word, because other SQL embeds it without quotes.
     pub(crate) fn charset_name(&mut self) -> Result<String, Error> {
-        let (start, name) = (self.at, self.name_or_text()?);
+        let start = self.at;
+        let name = self.name_or_text()?;
         if !is_plain_word(&name) {
             self.at = start;
             return self.expected("the name of a charset or collation");
@@ -364,7 +366,8 @@ impl<'a> Parser<'a> {
     }
 
     fn take_guard(&mut self, words: &[&str]) -> bool {
-        let (start, is_there) = (self.at, self.take(words));
+        let start = self.at;
+        let is_there = self.take(words);
         if is_there {
             self.guard.get_or_insert(start..self.at);
         }

@@ -3,7 +3,8 @@
 
 /// The statements between semicolons outside quotes, trimmed; empty ones are left out.
 pub fn statements(text: &str) -> Vec<&str> {
-    let (mut parts, mut begin) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut begin = 0;
     let mut quote = None;
     let mut is_escaped = false;
     for (at, character) in text.char_indices() {

@@ -66,8 +66,8 @@ impl Table {
 
     /// The column with the charset and collation that it inherits.
     pub fn written_out(&self, at: usize) -> Column {
-        let (charset, collation) =
-            (self.column_charset(at).map(str::to_owned), self.column_collation(at).map(str::to_owned));
+        let charset = self.column_charset(at).map(str::to_owned);
+        let collation = self.column_collation(at).map(str::to_owned);
         Column { charset, collation, left_out: false, charset_guessed: false, ..self.columns[at].clone() }
     }
 

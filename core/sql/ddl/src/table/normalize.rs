@@ -129,7 +129,8 @@ fn without_parentheses(words: Vec<String>) -> Vec<String> {
         } else if word != ")" {
             operator = precedence(word);
         } else if let Some((start, weakest)) = open.pop() {
-            let (left, right) = (outside(words[..start].last()), outside(words.get(at + 1)));
+            let left = outside(words[..start].last());
+            let right = outside(words.get(at + 1));
             if weakest > left && (weakest > right || (weakest == right && right != COMPARISON)) {
                 (is_kept[start], is_kept[at], operator) = (false, false, Some(weakest));
             }

@@ -58,7 +58,9 @@ fn essence(table: &Table) -> Table {
 
 #[test]
 fn changes_end_where_the_servers_ended() {
-    let (mut n, mut n_stale, mut wrong) = (0, 0, String::new());
+    let mut n = 0;
+    let mut n_stale = 0;
+    let mut wrong = String::new();
     for record in records() {
         let mut tracker = Tracker::new(true);
         if let Some(before) = &record.before {

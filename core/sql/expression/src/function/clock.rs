@@ -85,7 +85,9 @@ pub(super) fn from_unix_time(terms: &[Term]) -> Checked<Term> {
 /// `CONVERT_TZ(time, from, to)`. A time whose result would be out of range stays as it is.
 pub(super) fn convert_zone(terms: &[Term]) -> Checked<Term> {
     let [time, from, to] = terms else { return Err(ARGUMENTS) };
-    let (time, from, to) = (time.to_date_time()?, offset(from)?, offset(to)?);
+    let time = time.to_date_time()?;
+    let from = offset(from)?;
+    let to = offset(to)?;
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let local = time(row)?.to_calendar()?;
         let shifted = local.checked_add(SignedDuration::from_secs(i64::from(to.seconds() - from.seconds())));

@@ -86,7 +86,8 @@ pub(super) fn time(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let (a, b) = (a.to_date_time()?, b.to_date_time()?);
+    let a = a.to_date_time()?;
+    let b = b.to_date_time()?;
     Ok(Term::integer(move |row| Some((a(row)?.to_calendar()?.date() - b(row)?.to_calendar()?.date()).get_days())))
 }
 

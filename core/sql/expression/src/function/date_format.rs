@@ -16,7 +16,8 @@ pub(super) fn format(terms: &[Term]) -> Checked<Term> {
     let [time, pattern] = terms else { return Err(ARGUMENTS) };
     let pattern = pattern.constant_text().filter(|text| !text.is_empty() && print(VALID, text).is_some());
     let pattern = pattern.ok_or("the format must be a constant string without %D, %U, %u, %V, %v, %X and %x")?;
-    let (time, pattern) = (time.to_date_time()?, pattern.to_owned());
+    let time = time.to_date_time()?;
+    let pattern = pattern.to_owned();
     Ok(Term::string(Collation::CONSTANT, move |row| print(time(row)?, &pattern).map(String::into_bytes)))
 }
 
@@ -39,7 +40,8 @@ pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
     if text.constant_text().is_some_and(|constant| read(constant, pattern).is_none()) {
         return Err(MISMATCH);
     }
-    let (text, pattern) = (text.to_text()?, pattern.to_owned());
+    let text = text.to_text()?;
+    let pattern = pattern.to_owned();
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let time = read(&String::from_utf8_lossy(&text(row)?), &pattern);
         time.or_else(|| row.give_up(MISMATCH)).map(SqlValue::DateTime)
@@ -57,7 +59,8 @@ fn read(text: &str, pattern: &str) -> Option<DateTime> {
 
 /// `None` for a specifier that is not supported, or that has no value for this date.
 fn print(time: DateTime, pattern: &str) -> Option<String> {
-    let (mut text, mut characters) = (String::new(), pattern.chars());
+    let mut text = String::new();
+    let mut characters = pattern.chars();
     while let Some(c) = characters.next() {
         match c {
             '%' => text.push_str(&specifier(time, characters.next()?)?),

@@ -109,7 +109,8 @@ pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     if time.of_type.is_string() && time.constant.is_none() {
         return Err("expected a date; `CAST(text AS DATETIME)` converts a string");
     }
-    let (time, amount) = (time.to_date_time()?, Term { of_type: Type::Integer, ..interval.clone() }.to_integer()?);
+    let time = time.to_date_time()?;
+    let amount = Term { of_type: Type::Integer, ..interval.clone() }.to_integer()?;
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let amount = i64::try_from(amount(row)?).ok()?.checked_mul(sign)?;
         let span = if in_months { Span::new().try_months(amount) } else { Span::new().try_microseconds(amount) };
@@ -122,9 +123,11 @@ pub(super) fn difference(terms: &[Term]) -> Checked<Term> {
     let [unit, from, to] = terms else { return Err(ARGUMENTS) };
     let Unit { in_months, fields } = Unit::of(unit)?;
     let &[length] = fields else { return Err("this unit of time is not supported") };
-    let (from, to) = (from.to_date_time()?, to.to_date_time()?);
+    let from = from.to_date_time()?;
+    let to = to.to_date_time()?;
     Ok(Term::integer(move |row| {
-        let (from, to) = (from(row)?, to(row)?);
+        let from = from(row)?;
+        let to = to(row)?;
         let micros = to.to_calendar()?.duration_since(from.to_calendar()?).as_micros();
         let total = if in_months { micros.signum() * n_months(from.min(to), from.max(to)) } else { micros };
         Some(total / length)

@@ -15,7 +15,8 @@ const INVALID: &str = "a string is not valid JSON; `JSON_VALID(text) AND …` pa
 
 pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
     let [term, _, ..] = terms else { return Err(ARGUMENTS) };
-    let (document, paths) = (document(term)?, paths(&terms[1..])?);
+    let document = document(term)?;
+    let paths = paths(&terms[1..])?;
     let is_list = paths.len() > 1 || paths.iter().any(Path::has_wildcard);
     Ok(of_json(move |row| {
         let document = document(row)?;
@@ -27,7 +28,8 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn unquote(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
-    let (value, is_json) = (text_or_json(term)?, term.of_type == Type::Json);
+    let value = text_or_json(term)?;
+    let is_json = term.of_type == Type::Json;
     Ok(Term::string(Collation::JSON, move |row| {
         let value = value(row)?;
         let text = match value.as_str() {
@@ -67,7 +69,8 @@ pub(super) fn array(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn is_valid(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
-    let (value, is_json) = (text_or_json(term)?, term.of_type == Type::Json);
+    let value = text_or_json(term)?;
+    let is_json = term.of_type == Type::Json;
     Ok(Term::condition(move |row| {
         let value = value(row)?;
         Some(is_json || value.as_str().is_some_and(|text| json::parse(text.as_bytes()).is_some()))
@@ -146,7 +149,8 @@ pub(super) fn member_of(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn contains_path(terms: &[Term]) -> Checked<Term> {
     let [term, quantity, _, ..] = terms else { return Err(ARGUMENTS) };
-    let (document, paths) = (document(term)?, paths(&terms[2..])?);
+    let document = document(term)?;
+    let paths = paths(&terms[2..])?;
     let n_needed = match quantity.constant_text().map(str::to_lowercase).as_deref() {
         Some("one") => 1,
         Some("all") => paths.len(),
@@ -165,7 +169,8 @@ fn of_json(get: impl Fn(&Row<'_>) -> Option<Arc<Value>> + Send + Sync + 'static)
 
 fn relation(a: Getter<Arc<Value>>, b: Getter<Arc<Value>>, holds: fn(&Value, &Value) -> bool) -> Term {
     Term::condition(move |row| {
-        let (a, b) = (a(row)?, b(row)?);
+        let a = a(row)?;
+        let b = b(row)?;
         Some(holds(&a, &b))
     })
 }

@@ -35,7 +35,8 @@ fn decided_by<const WINNER: bool>(conditions: impl IntoIterator<Item = Checked<G
 
 pub(super) fn xor(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let (a, b) = (a.to_truth()?, b.to_truth()?);
+    let a = a.to_truth()?;
+    let b = b.to_truth()?;
     Ok(Term::condition(move |row| Some(a(row)? != b(row)?)))
 }
 
@@ -66,7 +67,8 @@ pub(super) fn comparison(terms: &[Term], holds: fn(Ordering) -> bool) -> Checked
 pub(super) fn null_safe_equal(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     let is_equal = compare(&converted(a, b), &converted(b, a), Ordering::is_eq)?;
-    let (a, b) = (Arc::clone(&a.get), Arc::clone(&b.get));
+    let a = Arc::clone(&a.get);
+    let b = Arc::clone(&b.get);
     Ok(Term::condition(move |row| Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))))
 }
 

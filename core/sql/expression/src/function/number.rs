@@ -15,7 +15,8 @@ pub(super) fn arithmetic(
     if let (Ok(a), Ok(b)) = (a.to_exact(), b.to_exact()) {
         return Ok(Term::new(exact_type(terms), move |row| exact(&a(row)?, &b(row)?).map(SqlValue::Exact)));
     }
-    let (a, b) = (a.to_double()?, b.to_double()?);
+    let a = a.to_double()?;
+    let b = b.to_double()?;
     Ok(double(move |row| Some(inexact(a(row)?, b(row)?))))
 }
 
@@ -39,14 +40,16 @@ pub(super) fn divide(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn quotient(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let (a, b) = (a.to_exact()?, b.to_exact()?);
+    let a = a.to_exact()?;
+    let b = b.to_exact()?;
     Ok(Term::new(Type::Integer, move |row| a(row)?.quotient(&b(row)?).map(SqlValue::Exact)))
 }
 
 /// The result has 64 bits and no sign.
 pub(super) fn bits(terms: &[Term], operation: fn(i128, i128) -> i128) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
-    let (a, b) = (a.to_integer()?, b.to_integer()?);
+    let a = a.to_integer()?;
+    let b = b.to_integer()?;
     Ok(Term::integer(move |row| Some(operation(a(row)?, b(row)?) & i128::from(u64::MAX))))
 }
 
@@ -56,8 +59,8 @@ pub(super) fn round(terms: &[Term]) -> Checked<Term> {
         Some(SqlValue::Exact(scale)) => u32::try_from(scale.round(0).whole()).ok(),
         _ => None,
     };
-    let (number, scale) =
-        (number.to_exact()?, scale.ok_or("the number of digits must be a constant, and not negative")?);
+    let number = number.to_exact()?;
+    let scale = scale.ok_or("the number of digits must be a constant, and not negative")?;
     Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(number(row)?.round(scale)))))
 }
 

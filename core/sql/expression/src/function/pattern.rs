@@ -38,16 +38,19 @@ pub(super) fn like(terms: &[Term]) -> Checked<Term> {
         _ => return Err(ARGUMENTS),
     };
     let collation = text.collation().with(pattern.collation())?.known()?;
-    let (text, pattern) = (text.to_text()?, pattern.to_text()?);
+    let text = text.to_text()?;
+    let pattern = pattern.to_text()?;
     Ok(Term::condition(move |row| {
-        let (text, pattern) = (text(row)?, pattern(row)?);
+        let text = text(row)?;
+        let pattern = pattern(row)?;
         let pieces = pieces(&collation.characters(&pattern), escape);
         Some(is_like(&collation.characters(&text), &pieces, |a, b| collation.is_same_character(a, b, row.fold)))
     }))
 }
 
 fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
-    let (mut pieces, mut characters) = (Vec::new(), pattern.iter().copied());
+    let mut pieces = Vec::new();
+    let mut characters = pattern.iter().copied();
     while let Some(character) = characters.next() {
         pieces.push(match character {
             b"%" => LikeToken::Many,
@@ -61,7 +64,9 @@ fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
 
 /// After a mismatch, the last `%` takes one more character. Earlier ones never have to.
 fn is_like(text: &[&[u8]], pattern: &[LikeToken<'_>], is_same: impl Fn(&[u8], &[u8]) -> bool) -> bool {
-    let (mut at, mut piece, mut retry) = (0, 0, None);
+    let mut at = 0;
+    let mut piece = 0;
+    let mut retry = None;
     while let Some(character) = text.get(at) {
         match pattern.get(piece) {
             Some(LikeToken::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
@@ -91,14 +96,17 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
         pattern.constant_text().filter(|text| !text.is_empty()).ok_or("the pattern must be a constant string")?;
     let regex =
         translate(pattern).and_then(|pattern| RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok());
-    let (regex, text) = (regex.ok_or("the regular expression is not valid or not supported")?, text.to_text()?);
+    let regex = regex.ok_or("the regular expression is not valid or not supported")?;
+    let text = text.to_text()?;
     Ok(Term::condition(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
 }
 
 /// MySQL's pattern for the regex library. `None` for what the library would understand in another way.
 pub(crate) fn translate(pattern: &str) -> Option<String> {
     let pattern = CLASSES.iter().fold(pattern.to_owned(), |pattern, (class, unicode)| pattern.replace(class, unicode));
-    let (mut out, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
+    let mut out = String::new();
+    let mut characters = pattern.chars();
+    let mut is_in_class = false;
     while let Some(c) = characters.next() {
         let rest = characters.as_str();
         match (c, is_in_class) {

@@ -29,7 +29,8 @@ pub(super) fn concat(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn char_length(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
-    let (text, collation) = (term.to_text()?, term.collation());
+    let text = term.to_text()?;
+    let collation = term.collation();
     Ok(Term::integer(move |row| Some(collation.characters(&text(row)?).len() as u64)))
 }
 
@@ -52,7 +53,9 @@ pub(super) fn trim_end(terms: &[Term]) -> Checked<Term> {
 /// `range` gets the second argument and the length of the string, and gives the characters to keep.
 pub(super) fn part(terms: &[Term], range: fn(i128, i128) -> Range<i128>) -> Checked<Term> {
     let [term, number] = terms else { return Err(ARGUMENTS) };
-    let (text, collation, number) = (term.to_text()?, term.collation(), number.to_integer()?);
+    let text = term.to_text()?;
+    let collation = term.collation();
+    let number = number.to_integer()?;
     Ok(Term::string(collation, move |row| {
         let text = text(row)?;
         let characters = collation.characters(&text);

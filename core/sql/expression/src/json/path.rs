@@ -27,7 +27,8 @@ enum Leg {
 
 impl Path {
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (mut legs, mut rest) = (Vec::new(), text.trim_matches(' ').strip_prefix('$')?);
+        let mut legs = Vec::new();
+        let mut rest = text.trim_matches(' ').strip_prefix('$')?;
         while !rest.is_empty() {
             let parts = LEG.captures(rest)?;
             legs.push(match parts.name("key") {

@@ -75,7 +75,8 @@ mod tests {
         };
         let of = |source, target| {
             let pair = TablePair { name: TableName::new("d", "t"), source: table(source), target: table(target) };
-            let (names, target) = (&["k".to_owned()].into(), &Target::default());
+            let names = &["k".to_owned()].into();
+            let target = &Target::default();
             let diagnosis = Diagnosis { text: "", names, tables: vec![&pair], target, own_settings: Vec::new() };
             let order = Difference {
                 aspect: Aspect::SortKeys,

@@ -48,7 +48,9 @@ impl Tally {
         if outcomes.is_empty() {
             return;
         }
-        let (mut causes, mut gap, mut is_compared) = (BTreeMap::new(), None, false);
+        let mut causes = BTreeMap::new();
+        let mut gap = None;
+        let mut is_compared = false;
         for (outcome, example) in outcomes {
             match outcome {
                 Outcome::Accepted => {}

@@ -101,7 +101,8 @@ impl<'a> Corrector<'a> {
             let before_name = self.editor.find(clause.run.start..open, &["USING"]).unwrap_or(open) - 1;
             // `known` is the source's name for the index, if its definition is available. `first_choice` is the name
             // without any collision: `a` for `ADD INDEX (a)`.
-            let (known, first_choice) = (self.name_after(at), Table::default().free_index_name(key));
+            let known = self.name_after(at);
+            let first_choice = Table::default().free_index_name(key);
             match known {
                 // The name was free before the ALTER too, so it can simply be written out.
                 Some(name) if self.ddl.before.is_some_and(|it| it.free_index_name(key).eq_ignore_ascii_case(name)) => {
@@ -127,7 +128,8 @@ impl<'a> Corrector<'a> {
     /// In the source, a text column that an ALTER defines gets the collation that the same ALTER gives the table. TiDB
     /// would give it the old one, so the new one is written into the definition.
     fn write_collations(&mut self) {
-        let (converted, default) = (converted_collation(self.translated), default_collation(self.translated));
+        let converted = converted_collation(self.translated);
+        let default = default_collation(self.translated);
         let Some(new) = converted.or(default) else { return };
         for def in definitions(self.translated).filter(|def| def.column.data_type.has_charset()) {
             let Column { charset, collation, data_type, .. } = &def.column;

@@ -161,7 +161,8 @@ impl<'a> StepPlan<'a> {
 
     /// The column that precedes an added generated column, if its expression uses a later column that is also added.
     fn position_of_computed(&self, column: &Column) -> Option<&'a str> {
-        let (after, generated) = (self.ddl.after?, column.generated.as_ref()?);
+        let after = self.ddl.after?;
+        let generated = column.generated.as_ref()?;
         let (earlier, later) = after.columns.split_at(after.column(&column.name)?.0);
         let added = self.ddl.piece.added_columns();
         let is_used = |it: &Column| added.contains(&it.name.as_str()) && mentions(&generated.expression, &it.name);

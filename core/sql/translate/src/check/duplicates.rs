@@ -94,7 +94,8 @@ impl<'a> Duplicates<'a> {
     /// Builds a DELETE that keeps the lowest primary key of each group of duplicates. Requires exactly one new unique
     /// key, unchanged columns and a known read order.
     fn delete(&self, target: &TableName) -> Option<String> {
-        let (before, after) = (self.ddl.before?, self.ddl.after?);
+        let before = self.ddl.before?;
+        let after = self.ddl.after?;
         let editor = Editor::new(self.ddl.piece);
         let is_reordered = editor.find(editor.all(), &["ORDER"]).is_some();
         let ([key], Some(order), false) = (self.new_keys.as_slice(), read_order(before), is_reordered) else {
@@ -112,8 +113,9 @@ impl<'a> Duplicates<'a> {
             }
         };
         let values: Vec<String> = key.parts.iter().zip(column_definitions(before, key)).map(value).collect();
-        let (id, not_null, group) =
-            (quote_identifier(&order.name), values.join(" IS NOT NULL AND "), values.join(", "));
+        let id = quote_identifier(&order.name);
+        let not_null = values.join(" IS NOT NULL AND ");
+        let group = values.join(", ");
         Some(format!(
             "DELETE FROM {target} WHERE {not_null} IS NOT NULL AND {id} NOT IN \
              (SELECT kept FROM (SELECT MIN({id}) AS kept FROM {target} GROUP BY {group}) AS first_rows)"

@@ -62,7 +62,8 @@ impl<'a> ValueCheck<'a> {
 
     /// The quoted names of existing columns that may be converted differently, each with its stop condition.
     pub(super) fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
-        let (may_copy, mut columns) = (self.may_copy_rows(self.ddl.before?, self.ddl.after?), Vec::new());
+        let may_copy = self.may_copy_rows(self.ddl.before?, self.ddl.after?);
+        let mut columns = Vec::new();
         for (old, new) in self.ddl.kept_columns().filter(|(_, new)| new.generated.is_none()) {
             // Conversions from or to a substitute type or charset are checked by `ConvertedColumns`.
             let mut conditions =
@@ -208,7 +209,8 @@ impl<'a> ValueCheck<'a> {
         if self.ddl.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
             return doubts;
         }
-        let (mode, text) = (self.ddl.sql_mode(), as_text(column));
+        let mode = self.ddl.sql_mode();
+        let text = as_text(column);
         if self.ddl.servers.source.product != self.ddl.servers.target.product
             && !mode.contains(SqlMode::ALLOW_INVALID_DATES)
         {

@@ -81,8 +81,8 @@ impl ImplicitKeys {
                     };
                     let Some(added) = take(key) else { continue };
                     editor.remove(references);
-                    let (head, column) =
-                        (head_of(ddl.servers, added, add, translated), quote_identifier(&def.column.name));
+                    let head = head_of(ddl.servers, added, add, translated);
+                    let column = quote_identifier(&def.column.name);
                     editor.append(run.end - 1, &format!(", {head} ({column}) {text}"));
                 }
             }

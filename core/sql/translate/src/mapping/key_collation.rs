@@ -9,7 +9,8 @@ use crate::collation::{Collations, charset_of, has_equal_members};
 impl Mapping<'_> {
     /// The binary collation that a column of `table` gets in place of the nearest substitute, if it needs one.
     pub(crate) fn key_collation(&self, table: Option<&Table>, column: &Column) -> Option<String> {
-        let (own, target) = (self.column_collation(table, column)?, &self.servers.target);
+        let own = self.column_collation(table, column)?;
+        let target = &self.servers.target;
         let nearest = target.nearest_collation(&own).filter(|it| !it.ends_with("_bin"))?;
         if self.piece.target().is_some_and(|name| self.binary_columns.contains(&name, &column.name)) {
             return target.binary_collation(&own);

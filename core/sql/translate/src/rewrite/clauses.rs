@@ -114,7 +114,8 @@ impl ClauseRewrite<'_> {
 
     /// Edits a clause, and adds the further clauses that it needs.
     fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), TranslationRefusal> {
-        let (servers, run) = (self.ddl.servers, clause.run.clone());
+        let servers = self.ddl.servers;
+        let run = clause.run.clone();
         // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would reject or execute
         // differently; the last arm changes nothing. `missing_kind` identifies indexes that were never created in the
         // target, so clauses about them are removed.

@@ -20,7 +20,8 @@ impl Rewrite<'_> {
         let column = self.ddl.after.and_then(|table| table.resolve(def).ok()).unwrap_or_else(|| def.column.clone());
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &column);
         if data_type != column.data_type {
-            let (from, to) = (print::data_type(&column.data_type), print::data_type(&data_type));
+            let from = print::data_type(&column.data_type);
+            let to = print::data_type(&data_type);
             let consequence = if column.data_type == DataType::Uuid {
                 "in which a lookup without dashes, as Django sends it, finds nothing; `dmctl check-statements` prints the fix"
             } else {
@@ -67,7 +68,8 @@ impl Rewrite<'_> {
     /// Translates the attribute in the token range `run`, by its first keyword. The first arms rewrite it and return;
     /// the others decide whether it is removed, with a warning.
     fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), TranslationRefusal> {
-        let (servers, column) = (self.ddl.servers, &def.column);
+        let servers = self.ddl.servers;
+        let column = &def.column;
         let word = self.editor.word(run.start);
         let is_left_out = match word.as_str() {
             "GENERATED" | "AS" | "DEFAULT" => {

@@ -28,7 +28,8 @@ impl Rewrite<'_> {
             }
         }
         if let Some(last) = create.element_runs.last().filter(|_| !create.select) {
-            let (start, end) = (last.end + 1, self.editor.all().end);
+            let start = last.end + 1;
+            let end = self.editor.all().end;
             let partitions = self.editor.find(start..end, &["PARTITION"]).unwrap_or(end);
             self.table_options(std::iter::once(start..partitions))?;
             self.partition_options(partitions..end);

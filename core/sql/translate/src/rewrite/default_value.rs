@@ -148,7 +148,8 @@ impl Rewrite<'_> {
     fn without_parentheses(&self, run: Range<usize>) -> Range<usize> {
         let n_opening = run.clone().take_while(|at| self.editor.is(*at, &["("])).count();
         let n_closing = run.clone().rev().take_while(|at| self.editor.is(*at, &[")"])).count();
-        let (mut depth, mut n_pairs) = (n_opening, n_opening.min(n_closing));
+        let mut depth = n_opening;
+        let mut n_pairs = n_opening.min(n_closing);
         // The lowest depth between the leading and trailing parentheses is the number of enclosing pairs: 0 for
         // `(a) + (b)`.
         for at in run.start + n_opening..run.end - n_closing {

@@ -52,7 +52,9 @@ impl Rewrite<'_> {
         &mut self,
         lists: impl Iterator<Item = Range<usize>>,
     ) -> Result<(), TranslationRefusal> {
-        let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
+        let mut charset = None;
+        let mut collation = None;
+        let mut runs = Vec::new();
         // Each list and each run is a range of tokens. Charset and collation options are collected in `runs`, to be
         // replaced together; other options are handled at once.
         for list in lists {

@@ -8,7 +8,8 @@ use crate::shard_column::ShardKeys;
 
 /// The databases `s*` are shards of `all`, and within them the tables `part*` are shards of `parts`.
 fn router() -> Router {
-    let (schema_pattern, target_schema) = ("s*".to_owned(), "all".to_owned());
+    let schema_pattern = "s*".to_owned();
+    let target_schema = "all".to_owned();
     let databases = Rule { schema_pattern, target_schema, shard_column: Some("shard".into()), ..Rule::default() };
     let tables = Rule { table_pattern: "part*".into(), target_table: "parts".into(), ..databases.clone() };
     Router::compile(&[databases, tables], Default::default()).unwrap()
@@ -16,7 +17,8 @@ fn router() -> Router {
 
 #[test]
 fn the_target_follows_a_history_of_ddl() {
-    let (router, name) = (router(), TableName::new("s1", "t"));
+    let router = router();
+    let name = TableName::new("s1", "t");
     let keys = ShardKeys::of_source(&router, &name);
     let shape = |table: &Table| {
         let sql = table.to_create_sql(&name).replace('`', "");
@@ -25,7 +27,8 @@ fn the_target_follows_a_history_of_ddl() {
         lines.sort();
         lines.concat()
     };
-    let (mut source, mut target) = (None, None);
+    let mut source = None;
+    let mut target = None;
     for (sql, expected, n_warnings) in [
         (
             "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, a INT, b INT, c TEXT, KEY (b))",
@@ -63,7 +66,8 @@ fn the_target_follows_a_history_of_ddl() {
 #[test]
 fn the_value_names_the_table_only_if_the_route_renames_it() {
     for (table, value) in [("t", "db1:s1"), ("Part7", "db1:s1.part7")] {
-        let (router, table) = (router(), TableName::new("s1", table));
+        let router = router();
+        let table = TableName::new("s1", table);
         let routed = router.route_table(&table, "db1").unwrap();
         assert_eq!(routed.extracted, [("shard".to_owned(), value.to_owned())]);
         assert_eq!(router.shard_column_of_target(&routed.table), router.shard_column(&table));

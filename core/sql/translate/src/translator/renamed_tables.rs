@@ -36,7 +36,8 @@ impl Translator {
         let mut pending = Vec::new();
         // Derive each key's present name in the target (`there`): undo the source's rename, then apply the target's.
         for table in tables {
-            let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
+            let [old, new] = &table.in_source;
+            let [old_target, new_target] = &table.in_target;
             for key in &table.table_def.foreign_keys {
                 // A RENAME in MariaDB can generate names that are too long to be used in a statement.
                 let Some(wanted) = key.name.clone().filter(|it| it.chars().count() <= MAX_NAME_CHARS) else { continue };

@@ -57,7 +57,8 @@ mod tests {
 
     fn created(target: Product, sql: &str) -> String {
         let table_ids = TableIds::parse(vec!["c=cached".to_owned(), "d.s*=scattered".to_owned()]).unwrap();
-        let (source, target) = (Capabilities::new(Product::MySql), Capabilities::new(target));
+        let source = Capabilities::new(Product::MySql);
+        let target = Capabilities::new(target);
         let translator = Translator::new(source, target, CollationPolicy::Loose).with_table_ids(&table_ids);
         let (piece, _) = translator.translate_create(&format!("CREATE TABLE {sql}"), "d").unwrap();
         piece.rename(&TableName::clone)

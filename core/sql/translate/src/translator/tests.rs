@@ -186,7 +186,8 @@ fn alter_ignore_stops_where_a_check_may_delete_rows() {
 #[test]
 fn checks_outlast_other_alters_and_the_stored_text() {
     use dm_ddl::table::Checks;
-    let (mut tracker, name) = (dm_ddl::tracker::Tracker::new(true), TableName::new("d", "t"));
+    let mut tracker = dm_ddl::tracker::Tracker::new(true);
+    let name = TableName::new("d", "t");
     for (sql, checks) in [
         ("CREATE TABLE t (a INT)", Checks::None),
         ("ALTER TABLE t ADD j LONGTEXT CHECK (json_valid(j))", Checks::Json),
@@ -210,8 +211,8 @@ fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
 
 #[test]
 fn the_whole_has_a_fallback_only_if_steps_may_help() {
-    let (table, child) =
-        ("(a INT, b INT, c INT, KEY i (a))", "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))");
+    let table = "(a INT, b INT, c INT, KEY i (a))";
+    let child = "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
     for (columns, clauses, n_fallbacks) in [
         (table, "ADD w INT AFTER a, ADD x INT FIRST, DROP b, MODIFY c BIGINT", 0),
         (table, "ADD INDEX j (b), ADD UNIQUE (c), DROP INDEX i", 0),

@@ -57,7 +57,8 @@ impl Credential<'_> {
         if other.is_expired || !self.target.plugins.contains(&other.plugin) {
             return Password::Differs;
         }
-        let (current, marks) = ([own.fingerprint(), other.fingerprint()], self.marks());
+        let current = [own.fingerprint(), other.fingerprint()];
+        let marks = self.marks();
         let is_current = |mark: &&Mark| mark.fingerprints.iter().all(|recorded| current.contains(recorded));
         let n_recorded = marks.iter().filter(is_current).map(|mark| mark.fingerprints.len()).max().unwrap_or(0);
         let is_comparable = own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
@@ -108,8 +109,10 @@ impl Credential<'_> {
 
     /// The statements after [`acquire`](Self::acquire).
     pub(super) fn align(&self) -> Vec<Change> {
-        let (name, own) = (self.name, self.wanted.account.login());
-        let (mut changes, needs_password) = (Vec::new(), self.needs_password());
+        let name = self.name;
+        let own = self.wanted.account.login();
+        let mut changes = Vec::new();
+        let needs_password = self.needs_password();
         let alter = |clause: &str| self.change(format!("ALTER USER {name} {clause}"));
         if let Some(account) = self.existing.filter(|_| !self.wanted.is_role) {
             if self.has_other_tls(account) {
@@ -163,7 +166,8 @@ impl Credential<'_> {
     }
 
     fn creation(&self) -> Change {
-        let (name, own) = (self.name, self.wanted.account.login());
+        let name = self.name;
+        let own = self.wanted.account.login();
         let identified = self.identified().filter(|_| self.wanted.logs_in);
         let is_same_product = self.wanted.source.catalog.platform.product == self.target.catalog.platform.product;
         let limits = own.limits.into_iter().filter(|_| is_same_product);
@@ -198,7 +202,8 @@ impl Credential<'_> {
 
     /// The clause that carries the source's password over, if the target can use its hash.
     fn identified(&self) -> Option<String> {
-        let (own, is_mariadb) = (self.wanted.account.login(), self.target.catalog.is_mariadb());
+        let own = self.wanted.account.login();
+        let is_mariadb = self.target.catalog.is_mariadb();
         if own.has_empty_password() {
             return Some(self.identified_by("''"));
         }

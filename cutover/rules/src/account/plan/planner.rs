@@ -148,7 +148,8 @@ impl<'a> Planner<'a> {
 
     /// The name, and those of the wanted roles that it contains.
     fn with_roles(&self, name: &str) -> BTreeSet<String> {
-        let (mut found, mut waiting) = (BTreeSet::new(), vec![name]);
+        let mut found = BTreeSet::new();
+        let mut waiting = vec![name];
         while let Some(next) = waiting.pop() {
             if found.insert(next.to_owned()) {
                 waiting.extend(self.wanted.get(next).into_iter().flat_map(|wanted| &wanted.roles).map(String::as_str));
@@ -158,7 +159,8 @@ impl<'a> Planner<'a> {
     }
 
     fn account(&self, name: &str, wanted: &Wanted<'_>) -> Outcome {
-        let (target, request) = (self.target, self.request);
+        let target = self.target;
+        let request = self.request;
         let existing = self.counterpart(name, wanted);
         if let Some(other) = existing.filter(|other| self.is_reserved(wanted, other)) {
             return self.reserved(wanted, other);
@@ -241,7 +243,8 @@ impl<'a> Planner<'a> {
         }
         let mut gained = &self.in_target.elsewhere(other) - &wanted.source.elsewhere(wanted.account);
         // The same hash proves the same owner, whose other databases may have other names in the target.
-        let (own, found) = (wanted.account.login(), other.login());
+        let own = wanted.account.login();
+        let found = other.login();
         if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
             gained.retain(|privilege| privilege.ends_with(" ON *.*"));
         }
@@ -299,7 +302,8 @@ impl<'a> Planner<'a> {
 
     /// An account that no source has, and that DM has created, or would unlock in a rollback. `None` for any other.
     fn leftover(&self, account: &Account) -> Option<Outcome> {
-        let (name, marks) = (account.name(), Mark::of(account, self.request.task));
+        let name = account.name();
+        let marks = Mark::of(account, self.request.task);
         let would_return = is_listed(self.target.own_locks, account) && self.has_access(account);
         if marks.is_empty() && !would_return {
             return None;

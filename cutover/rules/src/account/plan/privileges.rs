@@ -28,8 +28,10 @@ impl Grantee<'_> {
     /// A clause for each way in which it can do less or more than `wanted`.
     pub(super) fn differences(&self, wanted: &Wanted<'_>) -> Vec<String> {
         let Some(account) = self.existing else { return vec!["it does not exist".to_owned()] };
-        let (at_login, attainable) = (self.reader.at_login(account), self.reader.attainable(account));
-        let (mut lacking, mut surplus) = (wanted.at_login.without(&at_login), at_login.without(&wanted.at_login));
+        let at_login = self.reader.at_login(account);
+        let attainable = self.reader.attainable(account);
+        let mut lacking = wanted.at_login.without(&at_login);
+        let mut surplus = at_login.without(&wanted.at_login);
         lacking.0.extend(wanted.attainable.without(&attainable).0);
         surplus.0.extend(attainable.without(&wanted.attainable).0);
         let inactive = &wanted.roles - &wanted.active_roles;
@@ -67,7 +69,8 @@ impl Grantee<'_> {
 
     /// Also returns what its exact grants still give afterwards.
     fn revoke_beyond(&self, allowed: &Rights) -> (Vec<Change>, Rights) {
-        let (mut changes, mut kept) = (Vec::new(), Rights::default());
+        let mut changes = Vec::new();
+        let mut kept = Rights::default();
         for grant in self.existing.into_iter().flat_map(Account::privileges) {
             let held = self.reader.of_exact(&grant);
             let revoked = held.without(allowed).only(|right| !self.opens_view(right));
@@ -86,7 +89,8 @@ impl Grantee<'_> {
 
     /// Also returns whether the wanted active roles are active afterwards. MariaDB has only one default role.
     fn align_roles(&self, wanted: &Wanted<'_>) -> (Vec<Change>, bool) {
-        let (catalog, name) = (&self.target.catalog, self.name);
+        let catalog = &self.target.catalog;
+        let name = self.name;
         let mut changes = self.revoke_roles(&wanted.roles);
         let granted = self.existing.map(|account| catalog.roles(account)).unwrap_or_default();
         changes.extend(wanted.roles.difference(&granted).map(|role| self.change(format!("GRANT {role} TO {name}"))));

@@ -109,7 +109,8 @@ struct Selection<'a, 'b> {
 
 impl<'a> Selection<'a, '_> {
     fn wanted(&self, account: &'a Account) -> Option<Wanted<'a>> {
-        let (catalog, request) = (self.source.catalog, self.request);
+        let catalog = self.source.catalog;
+        let request = self.request;
         let is_role = catalog.is_role(account);
         if is_role && !has_roles(&self.target.catalog) {
             return None;

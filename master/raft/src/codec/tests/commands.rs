@@ -90,7 +90,9 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         Command::SetRebalancing(SetRebalancing { enabled: true }),
     ];
     for takeover in [SessionTakeover::Refuse, SessionTakeover::EndOther] {
-        let (instance_uuid, addr, version) = ("i".into(), text(), text());
+        let instance_uuid = "i".into();
+        let addr = text();
+        let version = text();
         let keepalive_ms = if takeover == SessionTakeover::Refuse { 0 } else { fill.number };
         let open = OpenSession { worker: worker(1), instance_uuid, addr, version, takeover, keepalive_ms };
         all.push(Command::OpenSession(open));
@@ -143,7 +145,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             added: [].into(),
         }));
     }
-    let (expect, files) = (Revision(fill.number), vec![(config(), vec![source(1)])]);
+    let expect = Revision(fill.number);
+    let files = vec![(config(), vec![source(1)])];
     let throttle = ThrottleTask { task: task(), expect, config: config(), files };
     all.push(Command::ReportProgress(ReportProgress { reports: reports(fill, epoch) }));
     for at in places(fill) {

@@ -19,7 +19,8 @@ use super::{
 };
 
 pub(super) fn examples(fill: &Fill) -> Vec<Command> {
-    let (text, id) = (|| fill.text.clone(), Revision(fill.number));
+    let text = || fill.text.clone();
+    let id = Revision(fill.number);
     let traffic = Traffic { commands: [(TrafficCommand::Switch, text())].into(), ..Traffic::default() };
     let file = ConfigText::new(text());
     let begin = BeginCutover {

@@ -13,7 +13,8 @@ fn escaped(bytes: &[u8]) -> String {
 }
 
 fn unescaped(text: &str) -> Vec<u8> {
-    let (mut rest, mut bytes) = (text.bytes(), Vec::new());
+    let mut rest = text.bytes();
+    let mut bytes = Vec::new();
     while let Some(byte) = rest.next() {
         bytes.push(match (byte == b'\\').then(|| rest.next().unwrap()) {
             None => byte,
@@ -47,7 +48,8 @@ fn the_bytes_of_each_release_are_read_and_written_unchanged() {
 #[test]
 fn commands_are_written_as_they_always_were() {
     let fill = Fill::plain();
-    let (mut seen, mut text) = (BTreeSet::new(), String::new());
+    let mut seen = BTreeSet::new();
+    let mut text = String::new();
     for command in commands::examples(&fill) {
         if seen.insert(command.name()) {
             writeln!(text, "{}", escaped(&encode_command(&stamped(command, &fill)))).unwrap();

@@ -150,8 +150,11 @@ fn replies(fill: &Fill) -> Vec<Reply> {
 fn rejections(fill: &Fill) -> Vec<Rejection> {
     let text = || fill.text.clone();
     let number = fill.number;
-    let (index, applied, session) = (Revision(number), Revision(number), SessionId(number));
-    let (expected, present) = (Revision(number), Revision(8));
+    let index = Revision(number);
+    let applied = Revision(number);
+    let session = SessionId(number);
+    let expected = Revision(number);
+    let present = Revision(8);
     let store_uuid = text();
     let source_id = source(1);
     let sources = vec![source(1), source(2)];

@@ -20,7 +20,8 @@ fn table(n: usize) -> TableName {
 
 fn report(fill: &Fill, n_members: usize) -> ShardReport {
     let record = Record { version: 1, table_def: Default::default(), history: Default::default() };
-    let (id, statements) = (record.table_def.hash(), vec![fill.text.clone()]);
+    let id = record.table_def.hash();
+    let statements = vec![fill.text.clone()];
     let announcement = Announcement {
         number: fill.number,
         statements: statements.clone(),

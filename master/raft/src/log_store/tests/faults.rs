@@ -61,7 +61,9 @@ async fn nothing_is_acknowledged_from_a_failed_sync_on() {
             let n_after = Arc::new(AtomicU32::new(0));
             let failing = Failing { writes_left: fails_at, left, n_after: Arc::clone(&n_after) };
             let mut store = LogStore::open_on(dir.path(), Box::new(failing), CACHE_BYTES).unwrap();
-            let (mut acked, mut voted, mut failed) = (0, None, false);
+            let mut acked = 0;
+            let mut voted = None;
+            let mut failed = false;
             for round in 0..10u64 {
                 let vote = Vote::new(round + 2, 1);
                 match store.save_vote(&vote).await {

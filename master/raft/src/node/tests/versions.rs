@@ -106,7 +106,8 @@ async fn messages_of_a_newer_protocol_are_refused() {
     let cluster = alone().await;
     let peers = &cluster.nodes["m1"].shared.peers;
     let mut client = network::lone_client(&peers.me().raft_addr, None).unwrap();
-    let (header, protocol) = (peers.header(peers.identity().node_id), network::PROTOCOL + 1);
+    let header = peers.header(peers.identity().node_id);
+    let protocol = network::PROTOCOL + 1;
     client.ping(pb::PingRequest { header: Some(header.clone()) }).await.unwrap();
     let join = client.admit(pb::AdmitRequest { member: header.sender.clone(), protocol }).await.unwrap_err();
     let ping = client.ping(pb::PingRequest { header: Some(pb::Header { protocol, ..header }) }).await.unwrap_err();

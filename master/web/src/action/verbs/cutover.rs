@@ -29,7 +29,8 @@ pub static DRY_RUN: Verb = Verb {
     done: "Checklist evaluated.",
     tab: "cutover",
     request: |it| {
-        let (task, options) = (it.get("task").into(), Some(options(it)));
+        let task = it.get("task").into();
+        let options = Some(options(it));
         Request::CheckCutover(pb::CheckCutoverRequest { task, options, compare: false })
     },
 };
@@ -195,12 +196,14 @@ fn options(action: &Action) -> pb::CutoverOptions {
 }
 
 fn start(action: &Action, options: pb::CutoverOptions) -> Request {
-    let (task, options) = (action.get("task").into(), Some(options));
+    let task = action.get("task").into();
+    let options = Some(options);
     Request::StartCutover(pb::StartCutoverRequest { task, options, attended: false, commands: Vec::new() })
 }
 
 fn rollback(action: &Action) -> pb::RollbackRequest {
-    let (task, options) = (action.get("task").into(), Some(options(action)));
+    let task = action.get("task").into();
+    let options = Some(options(action));
     pb::RollbackRequest { task, options, id: cutover_id(action), ..Default::default() }
 }
 

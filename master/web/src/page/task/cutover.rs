@@ -65,7 +65,8 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past, det
 /// The whole page of a task that its cutover has stopped.
 pub(super) fn render_stopped(frame: &Frame, status: &pb::CutoverStatus, details: &Details) -> String {
     let cutover = Cutover(status);
-    let ((tone, state), sources) = (cutover.look(), status.sources.iter().map(|it| it.side.as_str()));
+    let (tone, state) = cutover.look();
+    let sources = status.sources.iter().map(|it| it.side.as_str());
     let body = html! {
         (layout::heading(
             html! { bdi data-task=(status.task) { (status.task) } " " (ui::badge(tone, state)) },

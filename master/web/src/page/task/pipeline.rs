@@ -31,7 +31,8 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
 }
 
 fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
-    let (source, sync) = (&subtask.source.source, subtask.sync());
+    let source = &subtask.source.source;
+    let sync = subtask.sync();
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
     let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
@@ -44,7 +45,8 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
         Some(_) | None => explanation.component(),
     };
     let node = |component: Component, name: &str, detail: Markup| {
-        let (is_limit, component) = (limit == Some(component), component.as_str());
+        let is_limit = limit == Some(component);
+        let component = component.as_str();
         html! {
             div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component) data-bottleneck[is_limit] {
                 small { span { (component) } @if is_limit { b { @if subtask.state == State::ShardDdl { "Shards wait" } @else if runs { "Bottleneck" } @else { "Blocked here" } } } }

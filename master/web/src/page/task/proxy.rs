@@ -8,7 +8,8 @@ use crate::ui;
 
 /// Empty if the task has a proxy, or cannot have one.
 pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
-    let (masters, task) = (shell_word(&setup.master_addrs), shell_word(task));
+    let masters = shell_word(&setup.master_addrs);
+    let task = shell_word(task);
     let body = html! {
         div.pad.stack {
             p {

@@ -18,7 +18,8 @@ const MAX_PROBLEMS: usize = 100;
 const MAX_EVENTS: usize = 6;
 
 pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
-    let (problems, events) = (TaskProblem::all(task), timeline::events(past));
+    let problems = TaskProblem::all(task);
+    let events = timeline::events(past);
     let (open, folded) = problems.split_at(problems.len().min(N_OPEN_PROBLEMS));
     let all_events = html! { a href=(Url::task(task.name, "timeline")) { "All events" } };
     html! {
@@ -93,8 +94,8 @@ fn copy_statistics(task: &Task) -> Markup {
 
 fn index_builds(task: &Task) -> Markup {
     let all = || task.subtasks.iter().filter_map(Subtask::indexes);
-    let (n_done, n_tables): (i64, i64) =
-        (all().map(|it| it.completed_tables).sum(), all().map(|it| it.total_tables).sum());
+    let n_done: i64 = all().map(|it| it.completed_tables).sum();
+    let n_tables: i64 = all().map(|it| it.total_tables).sum();
     let running = Vec::from_iter(all().flat_map(|it| &it.running));
     let table = html! {
         table {

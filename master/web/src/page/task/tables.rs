@@ -127,7 +127,8 @@ impl Row<'_> {
     }
 
     fn render(&self, frame: &Frame, task: &Task) -> Markup {
-        let (source, (tone, state)) = (&self.subtask.source.source, self.state());
+        let source = &self.subtask.source.source;
+        let (tone, state) = self.state();
         let target = self.known.map(|it| it.dst_table.as_str()).filter(|it| !it.is_empty() && *it != self.name);
         html! {
             tr data-key={ (source) (self.name) } data-table=(self.name) data-state=(state) {

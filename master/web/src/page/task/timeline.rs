@@ -17,7 +17,8 @@ use crate::{
 };
 
 pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
-    let (listing, mut events) = (Listing::new(&frame.url), events(past));
+    let listing = Listing::new(&frame.url);
+    let mut events = events(past);
     events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
     let body = html! { (list(frame, listing.page(&events))) (listing.pager(events.len())) };
     html! { (charts(frame, past, &events)) (ui::card("events", "Events", listing.search("Search events"), body)) }

@@ -108,7 +108,8 @@ impl Dump {
     }
 
     async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {
-        let (file, mut bytes) = (self.files.open(name, 0).await?, Vec::new());
+        let file = self.files.open(name, 0).await?;
+        let mut bytes = Vec::new();
         let max_bytes = self.options.limits.metadata_bytes;
         let read = blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes)).await?;
         let bytes = read.map_err(|it| FileDefect::Read(it).at(name, 0))?;
@@ -146,7 +147,8 @@ impl Dump {
         inspection: &mut Inspection,
     ) -> Result<BTreeMap<String, TableName>, Error> {
         const NO_CREATE: FileDefect = FileDefect::Truncated("its CREATE statement");
-        let (mut databases, mut tables) = (BTreeMap::new(), BTreeMap::new());
+        let mut databases = BTreeMap::new();
+        let mut tables = BTreeMap::new();
         let jobs = self.listing.databases.iter().map(|file| Job::new(file, Scope::default())).collect();
         let on_database = |prefix, found: &Contents| {
             databases.insert(prefix, found.databases.keys().next().ok_or(NO_CREATE)?.clone());

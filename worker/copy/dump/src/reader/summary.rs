@@ -19,7 +19,8 @@ const WORKER_CHECKS: &str = "The worker checks the whole dump before it writes t
 
 /// Reads the subtask's dump for up to ten seconds, within [`Limits::of_precheck`]. `flavor` is the source's.
 pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
-    let (mut inspection, mut summary) = (Inspection::default(), Summary::default());
+    let mut inspection = Inspection::default();
+    let mut summary = Summary::default();
     let report = |error: Error| Report::of(&error, error.retry());
     let is_folder = matches!(subtask.load.address(), Ok(Address::Folder(_)));
     match read(subtask, &mut inspection).await {

@@ -132,7 +132,9 @@ impl Key {
     /// The expression `key > bound`, for the key's columns from `at` on.
     fn above(&self, bound: &Bound, at: usize) -> Vec<u8> {
         let Some(column) = self.locator.columns.get(at) else { return b"0".to_vec() };
-        let (own, limit, rest) = (self.literals.get(at), bound.literals.get(at), self.above(bound, at + 1));
+        let own = self.literals.get(at);
+        let limit = bound.literals.get(at);
+        let rest = self.above(bound, at + 1);
         let Some((before, after)) = &column.cast else {
             return match self.compare(bound, at) {
                 Ordering::Less => b"0".to_vec(),

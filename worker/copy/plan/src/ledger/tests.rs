@@ -136,7 +136,8 @@ fn a_shared_scan_is_kept_only_if_all_its_shares_are_done() {
 }
 
 fn exchange(ledger: &mut Ledger, partition: &str) {
-    let (chunk, partitions) = (ChunkRow::EXCHANGED, Some(vec![partition.to_owned()]));
+    let chunk = ChunkRow::EXCHANGED;
+    let partitions = Some(vec![partition.to_owned()]);
     ledger.put(ChunkRow { chunk, partitions, ..ChunkRow::unplanned(table(), Restart::Stale) });
 }
 

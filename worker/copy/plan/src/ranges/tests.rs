@@ -21,7 +21,8 @@ impl Server {
             let text = sql.split(after).nth(1)?;
             text.split(|c: char| !c.is_ascii_digit() && c != '-').next()?.parse().ok()
         };
-        let (low, high) = (number(">=").unwrap_or(i128::MIN), number("<=").unwrap_or(i128::MAX));
+        let low = number(">=").unwrap_or(i128::MIN);
+        let high = number("<=").unwrap_or(i128::MAX);
         let from = self.keys.partition_point(|key| *key < low);
         let to = self.keys.partition_point(|key| *key <= high);
         &self.keys[from..to.max(from)]

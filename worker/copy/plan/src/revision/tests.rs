@@ -12,7 +12,9 @@ fn table(sql: &str) -> Table {
 
 #[test]
 fn a_target_table_of_an_older_definition_is_made_again() {
-    let (old, new, other) = (table(BY_ID), table(WIDER), table(BY_TEXT));
+    let old = table(BY_ID);
+    let new = table(WIDER);
+    let other = table(BY_TEXT);
     let left = Leftover {
         then: Some(&old),
         now: &new,

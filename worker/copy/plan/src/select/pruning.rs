@@ -24,8 +24,10 @@ impl UnsafeDate {
             return None;
         }
         let text = std::str::from_utf8(literal).ok()?;
-        let (month, day): (u8, u8) = (text.get(6..8)?.parse().ok()?, text.get(9..11)?.parse().ok()?);
-        let (start, n_invalid_before) = (text.get(..9)?, 31 - n_days(month.checked_sub(1)?));
+        let month: u8 = text.get(6..8)?.parse().ok()?;
+        let day: u8 = text.get(9..11)?.parse().ok()?;
+        let start = text.get(..9)?;
+        let n_invalid_before = 31 - n_days(month.checked_sub(1)?);
         if day > n_days(month) {
             Some(Self::Invalid { earlier: format!("{start}28'") })
         } else {

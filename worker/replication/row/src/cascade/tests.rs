@@ -14,7 +14,8 @@ fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> 
     let row = [("id", Some("1")), ("tenant", Some("2")), ("code", None)];
     let row = row.map(|(name, value)| (name.to_owned(), value.map(Vec::from))).to_vec();
     let mut walk = Walk::new(Arc::new(Cascades::new(links)), BTreeSet::new(), &TableName::new("s", "p"), action, row);
-    let (mut answers, mut all) = (answers.iter(), Vec::new());
+    let mut answers = answers.iter();
+    let mut all = Vec::new();
     while let Some(step) = walk.take_step() {
         if let Some(read) = step.read_sql() {
             all.push(read);

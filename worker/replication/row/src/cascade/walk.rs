@@ -102,7 +102,8 @@ impl Walk {
             for rows in rows.chunks(MAX_PARENTS) {
                 let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
                 if !parents.is_empty() {
-                    let (link, reads) = (Arc::clone(link), reads.iter().copied().cloned().collect());
+                    let link = Arc::clone(link);
+                    let reads = reads.iter().copied().cloned().collect();
                     steps.push(CascadeStep { link, parents, action: action.clone(), reads, n_update_levels });
                 }
             }

@@ -111,7 +111,8 @@ fn numbers_are_equal_across_scales_and_spellings() {
 #[test]
 fn a_functional_key_orders_the_table() {
     let sql = "CREATE TABLE t (id INT PRIMARY KEY, a INT, UNIQUE KEY f ((a + 1)))";
-    let (one, two) = (keys(sql, &[int(1), int(1)]), keys(sql, &[int(2), int(2)]));
+    let one = keys(sql, &[int(1), int(1)]);
+    let two = keys(sql, &[int(2), int(2)]);
     assert!(one.iter().any(|key| two.contains(key)));
 }
 

@@ -63,9 +63,12 @@ pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
     if seconds == 0 && micros == 0 {
         out.extend_from_slice(b"'0000-00-00 00:00:00");
     } else {
-        let (day, second) = (seconds / 86_400, seconds % 86_400);
+        let day = seconds / 86_400;
+        let second = seconds % 86_400;
         let (year, month, day) = civil(day);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+        let hour = second / 3600;
+        let minute = second / 60 % 60;
+        let second = second % 60;
         write_to(out, format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"));
     }
     fraction(micros, fsp, out);
@@ -76,7 +79,8 @@ pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
 fn civil(days: u32) -> (u32, u32, u32) {
     // Counted from 0000-03-01, so that the leap day is a year's last: 400 years are 146 097 days.
     let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day_of_era = days % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;

@@ -64,7 +64,8 @@ mod tests {
         ] {
             assert_eq!(range.check(seconds, micros).is_ok(), fits, "{text}");
             assert_eq!(range.check_text(text).is_ok(), fits, "{text}");
-            let (older, is_in) = (TimestampRange::MariaDbToYear2038, fits || seconds == 0);
+            let older = TimestampRange::MariaDbToYear2038;
+            let is_in = fits || seconds == 0;
             assert_eq!([older.check(seconds, micros).is_ok(), older.check_text(text).is_ok()], [is_in; 2], "{text}");
             assert!(TimestampRange::Any.check(seconds, micros).is_ok() && TimestampRange::Any.check_text(text).is_ok());
         }

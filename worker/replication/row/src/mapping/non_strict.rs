@@ -116,7 +116,8 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
     if let (Some(from), Some(to)) = (integer_range(source), integer_range(target)) {
         return to.0 <= from.0 && from.1 <= to.1;
     }
-    let (from_charset, to_charset) = (charset(spec.source_table_def, source), charset(spec.target_table_def, target));
+    let from_charset = charset(spec.source_table_def, source);
+    let to_charset = charset(spec.target_table_def, target);
     // utf8mb4 has every character, but may need more bytes for it, and the limit of a TEXT type is in bytes.
     let is_widened = to_charset == "utf8mb4"
         && (source.data_type != target.data_type
@@ -213,7 +214,8 @@ mod tests {
 
     #[test]
     fn strict_mode_stays_for_each_value_that_could_be_cut() {
-        let (long, too_long) = (format!("'{}'", "ä".repeat(127)), format!("'{}'", "ä".repeat(128)));
+        let long = format!("'{}'", "ä".repeat(127));
+        let too_long = format!("'{}'", "ä".repeat(128));
         for (source, target, fits, is_cut) in [
             ("VARCHAR(9)", "VARCHAR(3)", r"'ä\'\\'", "'abcd'"),
             ("VARCHAR(9)", "VARCHAR(9) NOT NULL", "'NULL'", "NULL"),

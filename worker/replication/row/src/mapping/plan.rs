@@ -55,7 +55,8 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
 /// Source columns that any unique key of the target reads; `None` when an expression is among them, or a generated column that the source
 /// does not have or not always log.
 pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
-    let (source, target) = (spec.source_table_def, spec.target_table_def);
+    let source = spec.source_table_def;
+    let target = spec.target_table_def;
     let mut columns = Vec::new();
     for index in target.unique_keys() {
         for name in index_columns(index)? {
@@ -74,7 +75,8 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
 
 /// The columns of the target's unique keys whose collation may merge values. An expression may use any column.
 pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
-    let (source, target) = (spec.source_table_def, spec.target_table_def);
+    let source = spec.source_table_def;
+    let target = spec.target_table_def;
     let is_in_key = |name: &str| {
         let mut keys = target.unique_keys().map(index_columns);
         keys.any(|key| key.is_none_or(|names| names.iter().any(|it| it.eq_ignore_ascii_case(name))))

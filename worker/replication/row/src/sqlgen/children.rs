@@ -57,7 +57,8 @@ mod tests {
             spare_children(statements, "ON").into_iter().map(text).collect()
         };
         assert_eq!(texts(vec![statement(1, "DELETE 1")]), ["DELETE 1"]);
-        let (off, on) = ("SET SESSION foreign_key_checks = 0", "SET SESSION foreign_key_checks = ON");
+        let off = "SET SESSION foreign_key_checks = 0";
+        let on = "SET SESSION foreign_key_checks = ON";
         assert_eq!(
             texts(vec![
                 statement(1, "DELETE 1"),

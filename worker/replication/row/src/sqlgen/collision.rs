@@ -19,7 +19,8 @@ pub struct Collision {
 
 /// One for each unique key in which the change's after image has no NULL.
 pub fn collisions(change: &RowChange) -> Vec<Collision> {
-    let (mapping, mut other_row) = (change.mapping(), b"TRUE".to_vec());
+    let mapping = change.mapping();
+    let mut other_row = b"TRUE".to_vec();
     let after = match change.edit() {
         Edit::Delete { .. } => return Vec::new(),
         Edit::Insert { after } => as_text(after),
@@ -32,9 +33,12 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
         }
     };
     let of_key = |key: &UniqueKey| {
-        let (mut columns, mut condition, mut is_identical) = (Vec::new(), other_row.clone(), b"TRUE".to_vec());
+        let mut columns = Vec::new();
+        let mut condition = other_row.clone();
+        let mut is_identical = b"TRUE".to_vec();
         for &at in &key.columns {
-            let (column, literal) = (mapping.column(at)?, Some(after.get(at)).filter(|it| *it != b"NULL")?);
+            let column = mapping.column(at)?;
+            let literal = Some(after.get(at)).filter(|it| *it != b"NULL")?;
             columns.push(column.quoted.clone());
             condition.extend([format!(" AND {}=", column.quoted).as_bytes(), literal].concat());
             is_identical.extend_from_slice(b" AND ");
@@ -55,7 +59,9 @@ fn as_text(row: &LiteralRow) -> LiteralRow {
             text.push_literal(literal);
             continue;
         };
-        let (mut rest, mut bytes, mut hex) = (escaped.iter().copied(), Vec::new(), Vec::new());
+        let mut rest = escaped.iter().copied();
+        let mut bytes = Vec::new();
+        let mut hex = Vec::new();
         while let Some(byte) = rest.next() {
             bytes.extend(if byte == b'\\' { rest.next().map(unescape) } else { Some(byte) });
         }

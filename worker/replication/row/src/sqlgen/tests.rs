@@ -27,7 +27,8 @@ type Image = [i64; 3];
 
 fn change(mapping: &Arc<Mapping>, before: Option<Image>, after: Option<Image>) -> RowChange {
     let row = |image: Image| image.map(int);
-    let (before, after) = (before.map(row), after.map(row));
+    let before = before.map(row);
+    let after = after.map(row);
     mapping.change(before.as_ref().map(|row| &row[..]), after.as_ref().map(|row| &row[..])).expect("change")
 }
 
@@ -211,7 +212,8 @@ fn tidb_gets_composite_keys_as_a_list() {
 
 #[test]
 fn keyless_inserts_share_a_statement_and_never_pass_a_delete() {
-    let (insert, delete) = ((None, Some([1, 1, 1])), (Some([1, 1, 1]), None));
+    let insert = (None, Some([1, 1, 1]));
+    let delete = (Some([1, 1, 1]), None);
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(1,1,1)  -- 2 rows, affects 2..=2
         DELETE FROM `dst`.`t` WHERE `id`=1 AND `u`=1 AND `v`=1 LIMIT 1  -- 1 rows, affects 1..=1
@@ -340,7 +342,8 @@ proptest! {
 /// MyISAM logs such an UPDATE for a REPLACE that changes nothing.
 #[test]
 fn an_update_with_equal_images_need_not_affect_a_row() {
-    let (equal, changed) = ((Some([1, 1, 1]), Some([1, 1, 1])), (Some([2, 2, 2]), Some([2, 2, 3])));
+    let equal = (Some([1, 1, 1]), Some([1, 1, 1]));
+    let changed = (Some([2, 2, 2]), Some([2, 2, 3]));
     for (changes, expected) in [(&[equal][..], "0..=1"), (&[changed], "1..=1"), (&[equal, changed], "2..=4")] {
         let text = written(ONE_KEY, WriteMode::NORMAL, changes);
         assert!(text.trim_end().ends_with(expected), "{text}");

@@ -22,7 +22,8 @@ impl Since {
     pub(super) fn maybe_applied(&self, known: TableFacts<'_>) -> &[Piece] {
         // `drops_rows`: the target drops the table later, so wrongly decoded rows do no lasting harm.
         let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
-        let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
+        let pieces = self.before_drop(known);
+        let target = known.lineage.without_extra_columns(target);
         // `start` is the target's definition without the columns that only the target has, and with the source table's
         // default charset at the position, if that is known (`with_default_then`).
         let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
@@ -45,7 +46,8 @@ impl Since {
         }
         // Replay the pieces on the target's own definition. If the result after a piece still resembles the target, the
         // target may already include that piece. The tracker's `true` makes table names case-sensitive.
-        let (mut tracker, mut n_applied) = (Tracker::new(true), 0);
+        let mut tracker = Tracker::new(true);
+        let mut n_applied = 0;
         tracker.put(known.table.clone(), start.clone());
         for (n, piece) in (1..).zip(pieces) {
             tracker.apply(piece);

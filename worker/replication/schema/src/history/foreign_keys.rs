@@ -178,7 +178,8 @@ impl KeysThen {
 
     /// Undoes the piece's changes to foreign keys and names. The caller handles creation and removal of the table.
     fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
-        let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
+        let is_own = piece.target().as_ref() == Some(table);
+        let mut added = piece.added_foreign_keys();
         // With IF NOT EXISTS the key may have been there.
         let is_certain = is_own && !piece.is_guarded();
         // A key that this piece adds and a later one drops did not exist before, so the ADD and the DROP cancel out.
@@ -242,7 +243,8 @@ impl Lineage {
         // Follow the key's name forwards: a later DROP proves that the key survived, and an ADD of that name proves
         // that it did not. If neither occurs, the current definition decides.
         for (at, piece) in self.pieces.iter().enumerate() {
-            let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
+            let name = key.name.as_deref()?;
+            let added = piece.added_foreign_keys();
             let is_it = |other: &str| other.eq_ignore_ascii_case(name);
             let is_certain = at == 0 || !piece.is_guarded();
             if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
@@ -498,7 +500,8 @@ mod tests {
     fn a_later_key_does_not_hide_an_equal_older_one() {
         let keys = |sql| parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2;
         let key = "FOREIGN KEY (a) REFERENCES p (id)";
-        let (then, now) = (keys(key.to_owned()), keys(format!("{key}, {key}")));
+        let then = keys(key.to_owned());
+        let now = keys(format!("{key}, {key}"));
         let later = [LaterStatement::of_sql(&format!("ALTER TABLE c ADD {key}"))];
         assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &later), KeysThen::Known(then.foreign_keys));
     }

@@ -55,8 +55,8 @@ impl Lineage {
     /// The later pieces without the IF EXISTS and IF NOT EXISTS clauses that had no effect, given the columns of `then`
     /// and the target's indexes. Undoing a skipped ADD PRIMARY KEY IF NOT EXISTS would remove the existing primary key.
     pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
-        let (mut table, mut pieces) =
-            (Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() }, Vec::new());
+        let mut table = Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() };
+        let mut pieces = Vec::new();
         for piece in &self.pieces {
             let mut effective = Some(piece.clone());
             if piece.is_guarded() {
@@ -112,7 +112,8 @@ fn after(mut table: Table, piece: &Piece) -> Option<Table> {
         }
     }
     // `true`: table names are case-sensitive.
-    let (name, mut tracker) = (piece.target()?, Tracker::new(true));
+    let name = piece.target()?;
+    let mut tracker = Tracker::new(true);
     tracker.put(name.clone(), table);
     tracker.apply(piece);
     tracker.table(&piece.renamed_to().unwrap_or(name)).cloned()
@@ -148,7 +149,8 @@ mod tests {
 
     #[test]
     fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
-        let (target, current) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
+        let target = table("KEY q (q)");
+        let current = table("KEY q (q), KEY p (p)");
         let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
         let lineage = Lineage::of(&TableName::new("d", "t"), Some(&current), &later.map(LaterStatement::of_sql));
         assert_eq!(lineage.keys(&current, Some(&target)), target.indexes);
@@ -185,7 +187,8 @@ mod tests {
             ("RENAME COLUMN IF EXISTS gone TO p", "UNIQUE u (p)", "UNIQUE u (p)"),
             ("RENAME KEY IF EXISTS gone TO u", "UNIQUE u (p)", "UNIQUE u (p)"),
         ] {
-            let (then, later) = (table(then), [LaterStatement::of_sql(&format!("ALTER TABLE t {clause}"))]);
+            let then = table(then);
+            let later = [LaterStatement::of_sql(&format!("ALTER TABLE t {clause}"))];
             let lineage = Lineage::of(&TableName::new("d", "t"), Some(&table(current)), &later);
             assert_eq!(lineage.keys(&table(current), Some(&then)), then.indexes, "{clause}");
         }

@@ -52,7 +52,8 @@ impl Lineage {
     /// Traces `table` through `later`, the DDL logged since the position. `now` is the table that the source currently
     /// has under that name. Called when replication needs a definition that it has not stored.
     pub fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
-        let (first_name, last_name) = (table.clone(), table.clone());
+        let first_name = table.clone();
+        let last_name = table.clone();
         let mut lineage = Self {
             first_name,
             last_name,
@@ -170,7 +171,8 @@ impl Lineage {
         before.find_map(|(piece, n)| {
             // `rest` is the lineage after this piece. Its `kept` returns a column's current definition, unless one of
             // the remaining pieces redefines or drops it.
-            let (first_name, last_name) = (self.first_name.clone(), self.last_name.clone());
+            let first_name = self.first_name.clone();
+            let last_name = self.last_name.clone();
             let rest =
                 Self { first_name, last_name, pieces: self.pieces[n..].to_vec(), last: self.last.clone(), ..*self };
             piece.alter_changes().find_map(|change| match change {
@@ -188,7 +190,9 @@ impl Lineage {
 
     /// Follows the column through the later pieces, under its changing name.
     pub(super) fn fate(&self, column: &Column) -> ColumnFate {
-        let (mut name, mut is_redefined, mut is_converted) = (column.name.as_str(), false, false);
+        let mut name = column.name.as_str();
+        let mut is_redefined = false;
+        let mut is_converted = false;
         for piece in &self.pieces {
             let is_it = move |other: &str| other.eq_ignore_ascii_case(name);
             for change in piece.alter_changes() {

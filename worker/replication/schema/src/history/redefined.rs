@@ -42,7 +42,8 @@ impl Since {
     /// marked as a guess; when there are rows to decode, this is an error unless the values are dropped later.
     pub(super) fn with_redefined_columns(&self, mut table: Table, known: TableFacts<'_>) -> Result<Table, String> {
         // `applied`: the later pieces that the target may already include, for example if it came from a newer dump.
-        let (in_copy, applied) = (self.columns_in_copy(&table, known), self.maybe_applied(known));
+        let in_copy = self.columns_in_copy(&table, known);
+        let applied = self.maybe_applied(known);
         for idx in 0..table.columns.len() {
             let column = &table.columns[idx];
             if known.lineage.kept(column).is_some() || in_copy.contains_key(&column.name) {
@@ -99,7 +100,8 @@ impl Since {
         }
         // Mark each column with a COMMENT: MODIFY and CHANGE remove it, whereas RENAME COLUMN keeps it.
         const MARK: &str = "dm's mark of ";
-        let (mut marked, mut tracker) = (table.clone(), Tracker::new(true));
+        let mut marked = table.clone();
+        let mut tracker = Tracker::new(true);
         marked.columns.iter_mut().for_each(|column| column.comment = Some(format!("{MARK}{}", column.name)));
         tracker.put(known.table.clone(), marked);
         for piece in pieces {
@@ -117,7 +119,8 @@ impl Since {
 impl TableFacts<'_> {
     /// The definition of column `idx` at the position. `applied`: the pieces that the target may already include.
     fn column_then(&self, table: &Table, idx: usize, applied: &[Piece]) -> Result<Column, Unknown> {
-        let (column, name) = (&table.columns[idx], &table.columns[idx].name);
+        let column = &table.columns[idx];
+        let name = &table.columns[idx].name;
         let logged = self.logged_columns().get(idx).copied();
         let has_signs = self.map().is_some_and(|map| map.metadata.unsigned.is_some());
         let needs_sign = is_integer(&column.data_type) && !has_signs;
@@ -135,7 +138,8 @@ impl TableFacts<'_> {
                 }
                 _ => data_type.clone(),
             };
-            let (charset, collation) = (Some(charset.to_owned()), collation.map(str::to_owned));
+            let charset = Some(charset.to_owned());
+            let collation = collation.map(str::to_owned);
             Column { data_type, charset, collation, ..column.clone() }
         };
         let without_charset = |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };

@@ -93,7 +93,8 @@ mod tests {
             ("ALTER TABLE gone.parent ADD w INT", true),
             ("DROP DATABASE gone", true),
         ];
-        let (mut index, at) = (StatementIndex::default(), |offset| BinlogPosition::new("binlog.000001", offset));
+        let mut index = StatementIndex::default();
+        let at = |offset| BinlogPosition::new("binlog.000001", offset);
         for ((sql, _), offset) in script.iter().zip(10..) {
             index.append(vec![LaterStatement { end: at(offset), ..LaterStatement::of_sql(sql) }]);
         }

@@ -78,7 +78,8 @@ fn since(changes: &[&str]) -> Since {
 
 /// The columns that rows are read with, by name; or why there are none.
 fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Option<&str>) -> Result<String, String> {
-    let (now, target) = (table_def(now), target.map(table_def));
+    let now = table_def(now);
+    let target = target.map(table_def);
     let known = TableFacts {
         table: &TableName::new("d", "t"),
         rows: Some((map, Flavor::MariaDb)),
@@ -136,7 +137,8 @@ fn the_target_has_the_older_definition_if_the_changes_lead_from_it_to_the_newer_
 
 #[test]
 fn utf8_and_utf8mb3_are_one_charset() {
-    let (map, now) = (map(&[(0x0f, &[60, 0])]), "v VARCHAR(20) CHARSET utf8mb3");
+    let map = map(&[(0x0f, &[60, 0])]);
+    let now = "v VARCHAR(20) CHARSET utf8mb3";
     let sql = ["ALTER TABLE t MODIFY v VARCHAR(20) CHARSET utf8"];
     assert_eq!(read(&sql, &map, now, Some(&format!("{now} NOT NULL"))).as_deref(), Ok("v"));
     // The other spelling does not show that the target is older. The column may have been ujis.
@@ -246,8 +248,10 @@ fn find_in(
     let is_dropped = changes.contains("DROP TABLE");
     let now = Some(&last).filter(|_| is_dropped || FinalName::of(&name, &later).name == name);
     later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
-    let (lineage, rows) = (&Lineage::of(&name, now, &later), map.map(|map| (map, Flavor::MariaDb)));
-    let (servers, collations) = (&servers(to), &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into());
+    let lineage = &Lineage::of(&name, now, &later);
+    let rows = map.map(|map| (map, Flavor::MariaDb));
+    let servers = &servers(to);
+    let collations = &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into();
     let known =
         TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations, may_keep_dropped };
     Since::of(&name, &later).table_def_with_keys(known)
@@ -266,7 +270,8 @@ fn then(changes: &str, map: Option<&dm_binlog::MappedTable>, last: &str, target:
 
 #[test]
 fn charsets_are_the_sources_although_the_target_has_substitutes() {
-    let (map, target) = (map(&[VARCHAR_80_BYTES]), "(v VARCHAR(80)) CHARSET utf8mb4 COLLATE utf8mb4_bin");
+    let map = map(&[VARCHAR_80_BYTES]);
+    let target = "(v VARCHAR(80)) CHARSET utf8mb4 COLLATE utf8mb4_bin";
     for (changes, last) in [
         ("RENAME TABLE t TO u", "(v VARCHAR(80)) CHARSET latin1"),
         (
@@ -294,7 +299,9 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
 
 /// What a source logs of a table with strings and INTs. `has_metadata`: with signs and collations.
 fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
-    let (mut types, mut collations, mut signs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut types = Vec::new();
+    let mut collations = Vec::new();
+    let mut signs = Vec::new();
     for (idx, column) in table.columns.iter().enumerate() {
         let width = table.column_charset(idx).map_or(1, |it| dm_ddl::table::max_bytes_per_char(it).unwrap());
         let varchar = |n: u32| (0x0f, ((n * u32::from(width)) as u16).to_le_bytes().to_vec());
@@ -344,7 +351,8 @@ fn meaning(table: &Table) -> Vec<String> {
 
 /// The source's table after the changes.
 fn changed(table: &Table, changes: &str) -> Table {
-    let (name, mut tracker) = (TableName::new("d", "t"), Tracker::new(true));
+    let name = TableName::new("d", "t");
+    let mut tracker = Tracker::new(true);
     tracker.put(name.clone(), table.clone());
     for piece in foreign_keys::pieces(&later(&changes.split("; ").collect::<Vec<_>>())) {
         tracker.apply(piece);
@@ -382,7 +390,8 @@ fn definitions() -> Vec<String> {
 fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
     for (old, to) in definitions().iter().flat_map(|old| [(old, Product::TiDb), (old, Product::MariaDb)]) {
         let then = table(&format!("(a {old}, b {old}) COLLATE utf8mb4_general_ci"));
-        let (older, maps) = (translated(&then, to), [false, true].map(|it| map_of(&then, it)));
+        let older = translated(&then, to);
+        let maps = [false, true].map(|it| map_of(&then, it));
         let redefine = |new: String| [format!("MODIFY a {new}"), format!("CHANGE a a {new} AFTER b")];
         let clauses = definitions().into_iter().flat_map(redefine);
         for clause in clauses.chain(["latin1", "utf8mb4"].map(|it| format!("CONVERT TO CHARSET {it}"))) {
@@ -433,7 +442,8 @@ fn any_sure_difference_shows_that_the_target_is_older() {
         for to in [Product::TiDb, Product::MariaDb] {
             let then = table(&format!("(v {old}) COLLATE utf8mb3_general_ci"));
             let change = format!("ALTER TABLE t MODIFY v {new}");
-            let (now, map) = (changed(&then, &change), map_of(&then, false));
+            let now = changed(&then, &change);
+            let map = map_of(&then, false);
             let found = find_in(&change, Some(&map), [now.clone(), translated(&then, to)], to, false);
             let found = found.unwrap_or_else(|why| panic!("{old} becomes {new} in {to}: {why}")).unwrap();
             assert_eq!((meaning(&found), found.column_collation(0)), (meaning(&then), then.column_collation(0)));
@@ -445,7 +455,8 @@ fn any_sure_difference_shows_that_the_target_is_older() {
 /// In each case the statements seem to change the target's table, or seem to leave the order no choice.
 #[test]
 fn todays_table_in_the_target_is_not_taken_for_an_older_one() {
-    let (ints, texts) = ("(a INT, b INT) CHARSET utf8mb4", "(a VARCHAR(9), b VARCHAR(9)) COLLATE utf8mb4_general_ci");
+    let ints = "(a INT, b INT) CHARSET utf8mb4";
+    let texts = "(a VARCHAR(9), b VARCHAR(9)) COLLATE utf8mb4_general_ci";
     for (then, changes, by_hand) in [
         (ints, "MODIFY a INT NOT NULL AFTER b; MODIFY a INT", None),
         (ints, "MODIFY a INT AFTER b; ALTER a SET DEFAULT 3", None),
@@ -459,7 +470,8 @@ fn todays_table_in_the_target_is_not_taken_for_an_older_one() {
         (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_bin")),
         (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_0900_ai_ci")),
     ] {
-        let (then, changes) = (table(then), format!("ALTER TABLE t {}", changes.replace("; ", "; ALTER TABLE t ")));
+        let then = table(then);
+        let changes = format!("ALTER TABLE t {}", changes.replace("; ", "; ALTER TABLE t "));
         let now = changed(&then, &changes);
         let target = by_hand.map_or_else(|| translated(&now, Product::TiDb), table);
         let found = find_in(&changes, Some(&map_of(&then, true)), [now, target], Product::TiDb, false);
@@ -496,7 +508,8 @@ fn without_rows_a_text_that_may_be_a_uuid_is_a_guess() {
 
 #[test]
 fn a_collation_that_is_no_substitute_tells_the_charset() {
-    let (change, last) = ("ALTER TABLE t MODIFY v LONGTEXT", "(v LONGTEXT) CHARSET utf8mb4");
+    let change = "ALTER TABLE t MODIFY v LONGTEXT";
+    let last = "(v LONGTEXT) CHARSET utf8mb4";
     let with = |map, collation: &str| then(change, map, last, &format!("(v TEXT COLLATE {collation}) CHARSET utf8mb4"));
     let text = map(&[(0xfc, &[2])]);
     assert_eq!(with(Some(&text), "utf8mb4_0900_ai_ci").as_deref(), Ok("v:utf8mb4 utf8mb4"));
@@ -515,7 +528,8 @@ fn a_guess_is_stored_and_fits_no_rows() {
 
 #[test]
 fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
-    let (bytes_16, blob) = ((0xfe, &[0xfe, 16][..]), (0xfc, &[2][..]));
+    let bytes_16 = (0xfe, &[0xfe, 16][..]);
+    let blob = (0xfc, &[2][..]);
     for (logged, old, in_target, new) in [
         (INT, "INT UNSIGNED", "INT UNSIGNED", "INT"),
         (INT, "INT", "INT", "INT UNSIGNED"),
@@ -538,7 +552,8 @@ fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
     let changes = |clause: &str| {
         format!("CREATE TABLE g LIKE t; ALTER TABLE g {clause}; RENAME TABLE t TO old, g TO t; DROP TABLE old")
     };
-    let (map, target) = (map(&[VARCHAR_80_BYTES]), "(v VARCHAR(20)) CHARSET utf8mb4");
+    let map = map(&[VARCHAR_80_BYTES]);
+    let target = "(v VARCHAR(20)) CHARSET utf8mb4";
     let last = "(v VARCHAR(20) CHARSET utf16, n INT) CHARSET latin1";
     assert_eq!(then(&changes("ADD n INT"), Some(&map), last, target).as_deref(), Ok("v:utf16 latin1"));
     let last = "(v VARCHAR(30)) CHARSET utf8mb4";
@@ -564,16 +579,21 @@ fn a_definition_is_found_without_rows() {
 #[test]
 fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
     use dm_ddl::table::Checks;
-    let (name, ignore) = (TableName::new("d", "t"), "ALTER IGNORE TABLE t MODIFY a TINYINT");
+    let name = TableName::new("d", "t");
+    let ignore = "ALTER IGNORE TABLE t MODIFY a TINYINT";
     for (changes, now, checks) in [
         (&[ignore][..], "a TINYINT", Checks::None),
         (&[ignore], "a TINYINT, CHECK (a > 200)", Checks::Any),
         (&[ignore, "ALTER TABLE t DROP CONSTRAINT c"], "a TINYINT", Checks::Any),
     ] {
-        let (now, target, later) = (table_def(now), table_def("a INT"), later(changes));
+        let now = table_def(now);
+        let target = table_def("a INT");
+        let later = later(changes);
         let lineage = &Lineage::of(&name, Some(&now), &later);
-        let (servers, collations) = (&servers(Product::TiDb), &BTreeMap::new());
-        let (now, target) = (Some(&now), Some(&target));
+        let servers = &servers(Product::TiDb);
+        let collations = &BTreeMap::new();
+        let now = Some(&now);
+        let target = Some(&target);
         let known =
             TableFacts { table: &name, rows: None, lineage, now, target, servers, collations, may_keep_dropped: false };
         assert_eq!(Since::of(&name, &later).table_def(known).unwrap().checks, checks, "{changes:?}");
@@ -582,7 +602,8 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
 
 #[test]
 fn the_target_shows_whether_a_guard_has_found_its_column() {
-    let (map, now) = (map(&[INT, INT]), "a INT, b INT");
+    let map = map(&[INT, INT]);
+    let now = "a INT, b INT";
     for change in ["ALTER TABLE t RENAME COLUMN IF EXISTS old TO a", "ALTER TABLE t CHANGE IF EXISTS old a INT"] {
         assert_eq!(read(&[change], &map, now, Some(now)).as_deref(), Ok("a b"), "{change}");
         assert_eq!(read(&[change], &map, now, Some("old INT, b INT")).as_deref(), Ok("old b"), "{change}");

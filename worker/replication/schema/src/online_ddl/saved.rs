@@ -82,7 +82,9 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_ghost_that_is_written_out_are_explicit() {
-        let (real, context, mut tracker) = (TableName::new("d", "t"), ParseContext::default(), Tracker::new(true));
+        let real = TableName::new("d", "t");
+        let context = ParseContext::default();
+        let mut tracker = Tracker::new(true);
         let key = "FOREIGN KEY (p) REFERENCES o (id)";
         tracker.apply(&dm_ddl::pieces(&format!("CREATE TABLE t (p INT, {key})"), &context, "d").unwrap()[0]);
         let statements = [

@@ -33,7 +33,8 @@ impl Graph {
         // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them, it is a *follower*.
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
         let mut n_ahead: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
-        let (mut n_rows, mut n_bytes) = (0, 0);
+        let mut n_rows = 0;
+        let mut n_bytes = 0;
         let grown = |n_waiting: usize| (n_waiting / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
         let enough = limit.n_rows.max(grown(self.n_ready_rows()));
         // No other applier could take a follower, so under a backlog they fill the batch beyond its share.

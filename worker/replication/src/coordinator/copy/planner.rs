@@ -191,7 +191,8 @@ impl<'a> CopyPlanner<'a> {
                 ..TableProgress::at(progress.start.clone())
             },
             None if self.coordinator.target_of(table).is_none() => {
-                let (number, location) = (main.low_watermark, main.location.clone());
+                let number = main.low_watermark;
+                let location = main.location.clone();
                 let start = ReadPoint { number, location, source_uuid: String::new() };
                 TableProgress { since: number.next().max(row.progress.since), gtids: None, ..TableProgress::at(start) }
             }
@@ -224,7 +225,8 @@ impl<'a> CopyPlanner<'a> {
             .flat_map(|row| row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone())));
         let partners =
             FkGroups::new(pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)));
-        let (by_keys, mut fk_group) = (self.coordinator.fk_groups(), BTreeSet::from([table.clone()]));
+        let by_keys = self.coordinator.fk_groups();
+        let mut fk_group = BTreeSet::from([table.clone()]);
         // Extend the set by partners and by foreign keys in turn, until it stops growing.
         loop {
             let more = by_keys.of(&partners.of(&fk_group));

@@ -191,7 +191,9 @@ impl Committer {
             transactions.extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
         }
         let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last()) else { return };
-        let (start, end, src_ts) = (first.start.clone(), last.end.clone(), last.src_ts);
+        let start = first.start.clone();
+        let end = last.end.clone();
+        let src_ts = last.src_ts;
         let marks = transactions.iter_mut().map(|(number, transaction)| (*number, transaction.gtid.take())).collect();
         let id = self.appliers.batch();
         let batch = SentBatch {
@@ -202,7 +204,8 @@ impl Committer {
             start: start.clone(),
             end: end.clone(),
         };
-        let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
+        let n_rows = batch.n_rows;
+        let n_bytes = batch.n_bytes;
         let is_full = n_rows >= self.config.limits.batch_rows || n_bytes >= self.config.limits.batch_bytes / 2;
         // A raised limit has no effect until its appliers have connected.
         if is_full && self.appliers.n_opening() == 0 {
@@ -212,7 +215,9 @@ impl Committer {
         let mut runs: Vec<Run> = Vec::new();
         // Metadata that commits with the rows: events of prepared XA transactions to store or delete (`xa`), events of
         // committed ones that lagging tables will need (`archived`), and tables whose replication is `suspended`.
-        let (mut xa, mut archived, mut suspended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut xa = Vec::new();
+        let mut archived = Vec::new();
+        let mut suspended = Vec::new();
         // Row events have the values of ignored columns. If they are not stored, a reader finds them in the binlog.
         let stores_events = self.config.ignored_columns.is_empty();
         for (_, transaction) in transactions {

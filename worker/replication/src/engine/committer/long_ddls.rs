@@ -87,7 +87,8 @@ impl Committer {
     fn behind(&self, first: SequenceNumber) -> Behind<'_> {
         let mut behind = Behind::default();
         // Edges point forward, so a transaction comes after all that lead to it.
-        let (mut waiting, mut dependent) = (BTreeSet::from([first]), BTreeSet::<SequenceNumber>::new());
+        let mut waiting = BTreeSet::from([first]);
+        let mut dependent = BTreeSet::<SequenceNumber>::new();
         let mut tables: BTreeSet<&TableName> = BTreeSet::new();
         while let Some(number) = waiting.pop_first() {
             let successors = self.graph.successors(number);

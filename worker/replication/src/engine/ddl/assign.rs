@@ -78,7 +78,9 @@ impl DdlAssigner<'_> {
             self.detached.pass_all();
             return Ok(Assignment::ThisStream);
         }
-        let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
+        let mut own = Vec::new();
+        let mut is_split = false;
+        let mut copied = None;
         // Without shards, a loose parent must be in this stream too, because the target resolves it by its current
         // name.
         let is_needed = |parent: &&TableName| {
@@ -145,7 +147,8 @@ impl DdlAssigner<'_> {
     /// `t1` and `t2` are routed to `t`, `DROP TABLE t1` drops `t` only if `t2` does not exist at this position, which
     /// is unknown while `t2` lags. See [`existing`](super::existing).
     fn awaited_by_tables(&self, named: &DdlObjects, own: &[TableName]) -> Result<Vec<TableName>, Blocked> {
-        let (router, allowed) = (&self.config.router, &self.config.block_allow);
+        let router = &self.config.router;
+        let allowed = &self.config.block_allow;
         let changed = own.iter().filter(|table| !named.parents.contains(table) && !named.loose_parents.contains(table));
         let mut targets: BTreeSet<TableName> = changed.filter_map(|table| self.schemas.target_name(table)).collect();
         // Only a route can send a second table of this source to the same target.

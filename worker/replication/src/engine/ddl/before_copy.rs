@@ -29,10 +29,12 @@ impl DdlPipeline<'_> {
         event: DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, RunError> {
-        let (number, pieces) = (self.cursor.number(), event.ddl_pieces());
+        let number = self.cursor.number();
+        let pieces = event.ddl_pieces();
         // The main stream has committed everything up to `main_watermark`, and may have yet to execute a later DDL.
         let is_ahead_of_main = self.detached.before_copy().is_some_and(|it| number > it.main_watermark);
-        let (mut table_defs, mut is_altered) = (Vec::new(), false);
+        let mut table_defs = Vec::new();
+        let mut is_altered = false;
         // Definitions that are already stored under this sequence number must not count as this DDL's result.
         self.schemas.table_defs.expect_result();
         // For each table, decide whether the DDL stops the replay, invalidates the table's definition, or can be

@@ -220,7 +220,8 @@ impl DdlExecutor<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Vec<TableStream> {
         leaving.retain(|table| self.detached.has_table(table));
-        let (number, first) = (self.cursor.number(), shards.keys().next().cloned());
+        let number = self.cursor.number();
+        let first = shards.keys().next().cloned();
         let suspend = |table: TableName| {
             let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
                 let session = event.session();

@@ -153,7 +153,8 @@ impl TableCensus<'_> {
         known: impl Iterator<Item = &'r Routed>,
         is_wanted: impl Fn(&TableName) -> bool,
     ) -> Existing {
-        let (number, mut existing) = (self.cursor.number(), Existing::default());
+        let number = self.cursor.number();
+        let mut existing = Existing::default();
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
         existing.merged.retain(&is_wanted);

@@ -371,7 +371,8 @@ impl DdlLookup<'_> {
         // If no later DDL changed the table's default charset, it still shows the one inherited from the database. With
         // IF NOT EXISTS that is no evidence, because the table may be older than this statement.
         if let Some(last) = lineage.with_same_default().filter(|_| !create.if_not_exists) {
-            let (charset, collation) = (last.charset.clone(), last.collation.clone());
+            let charset = last.charset.clone();
+            let collation = last.collation.clone();
             self.keep_for_ddl(schema, Arc::new(Table { charset, collation, ..Table::default() }));
             return Ok(());
         }

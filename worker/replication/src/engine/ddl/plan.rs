@@ -133,7 +133,8 @@ impl DdlPlanner<'_> {
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         // Make scratch copies of all changed tables first, so that renaming a parent also updates its children's keys.
         self.table_defs.include(named.iter().cloned());
-        let (n_before, mut renames) = (plan.parts.len(), Vec::new());
+        let n_before = plan.parts.len();
+        let mut renames = Vec::new();
         // Reduce each piece to what took effect in the source, and skip it if the target already includes it. Otherwise
         // translate what the task's filters keep of it, and apply it to the tracked definitions even if it is filtered.
         for piece in pieces {

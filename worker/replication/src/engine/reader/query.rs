@@ -42,7 +42,8 @@ impl Reader {
         }
         let text = Text::of(query, header, &self.config);
         let at = self.operators.at(self.cursor.stream.event_start(), self.cursor.stream.transaction_start());
-        let (before, instead) = (at.before.to_vec(), at.instead.cloned());
+        let before = at.before.to_vec();
+        let instead = at.instead.cloned();
         let parsed = text.statement(&self.config);
         // `CREATE TABLE … SELECT` (`fills_by_query`) writes rows too. A skipped or replaced statement is not checked.
         if let Ok(statement) = &parsed
@@ -132,8 +133,8 @@ impl Reader {
             // Ask the source what this write or call (`effect`) triggers in turn, and then trace again.
             (Verdict::LookUp(effect), _) => {
                 let blocked = Blocked::Consequences(effect.object().clone());
-                let (from, server_uuid) =
-                    (self.cursor.stream.transaction_location(), self.cursor.stream.server_uuid().to_owned());
+                let from = self.cursor.stream.transaction_location();
+                let server_uuid = self.cursor.stream.server_uuid().to_owned();
                 self.questions.push_back(Command::ReadConsequences { effect, from, server_uuid });
                 return Ok(Flow::Wait(blocked));
             }

@@ -247,7 +247,8 @@ impl RowsHandler<'_> {
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
-        let (held, is_parent) = (self.unfinished.held(&routed.source), self.is_parent(rows, routed)?);
+        let held = self.unfinished.held(&routed.source);
+        let is_parent = self.is_parent(rows, routed)?;
         // The copy reads the whole table later. A parent row is still needed for its cascades.
         if held == HeldRows::None && !is_parent {
             return Ok(Admission::Filtered);
@@ -277,7 +278,8 @@ impl RowsHandler<'_> {
             }
             cause => self.cursor.error(&Error::Decode(cause)),
         })?;
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
         let mut n_left = reader.remaining_bytes();
         while reader.next(&mut before, &mut after).map_err(|cause| self.cursor.error(&Error::Decode(cause)))? {
             let row_at = (n_left, reader.remaining_bytes());
@@ -330,7 +332,8 @@ impl RowsHandler<'_> {
             Placement::Outside => (false, None),
             Placement::InsideIf(condition) => (true, Some(condition)),
         });
-        let (kept_old, kept_new) = (old.filter(|_| has_old), new.filter(|_| has_new));
+        let kept_old = old.filter(|_| has_old);
+        let kept_new = new.filter(|_| has_new);
         let undecided =
             (if_old.is_some() || if_new.is_some()).then(|| Box::new(Undecided { old: if_old, new: if_new }));
         // The row may belong to an exchanged partition, and then be missing or stale in the target.
@@ -385,7 +388,8 @@ impl RowsHandler<'_> {
 
     /// The expression filters of a table whose definition is known by now; `None` when it has none.
     fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
-        let (config, version) = (self.config, self.schemas.table_defs.version());
+        let config = self.config;
+        let version = self.schemas.table_defs.version();
         if config.expression_filters_of(table).next().is_none() {
             return Ok(None);
         }
@@ -393,8 +397,8 @@ impl RowsHandler<'_> {
             return Ok(Some(Arc::clone(filter)));
         }
         let unknown = || Error::NoTableDef { table: table.clone(), why: "its expression filter needs one".to_owned() };
-        let (table_def, zone) =
-            (self.schemas.table_defs.table(table).ok_or_else(unknown)?, &config.expression_filters.zone);
+        let table_def = self.schemas.table_defs.table(table).ok_or_else(unknown)?;
+        let zone = &config.expression_filters.zone;
         let filter = RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
         let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));

@@ -107,7 +107,8 @@ pub(super) fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u
     let whole = vec![rows.data_bytes() as u64];
     // Only sizes matter here, so the row images may lack any column.
     let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     let mut sizes = Vec::new();
     let mut n_left = reader.remaining_bytes();
     while let Ok(true) = reader.next(&mut before, &mut after) {

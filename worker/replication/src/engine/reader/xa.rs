@@ -234,7 +234,8 @@ impl XaHandler<'_> {
             self.xa.lookup = Search::None;
             return Ok(self.commit_events(xid, &events, header));
         }
-        let (end, server_uuid) = (self.cursor.stream.event_end().clone(), self.cursor.stream.server_uuid().to_owned());
+        let end = self.cursor.stream.event_end().clone();
+        let server_uuid = self.cursor.stream.server_uuid().to_owned();
         let commit = UnknownCommit { xid, end, server_uuid };
         match &self.xa.lookup {
             // The search is over and did not find the PREPARE.

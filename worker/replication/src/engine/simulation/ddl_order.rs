@@ -69,7 +69,9 @@ struct Server {
 impl Statement {
     fn random(rng: &mut Rng, number: usize) -> Self {
         let mut table = || TableName::new(["s", "s", "d"][rng.usize(..3)], ["a", "b", "c", "e"][rng.usize(..4)]);
-        let (one, other, key) = (table(), table(), ["f", "g"][rng.usize(..2)]);
+        let one = table();
+        let other = table();
+        let key = ["f", "g"][rng.usize(..2)];
         match rng.usize(..20) {
             0 | 1 => Self::CreateSchema(one.schema),
             2 => Self::AlterSchema(one.schema, ["latin1", "ascii"][rng.usize(..2)]),
@@ -122,7 +124,8 @@ impl Server {
                 next.tables.retain(|table, _| table.schema != schema);
             }
             Statement::Create(table, key, has_check) => {
-                let (charset, foreign_keys) = (*self.schemas.get(&table.schema)?, key.into_iter().collect());
+                let charset = *self.schemas.get(&table.schema)?;
+                let foreign_keys = key.into_iter().collect();
                 let created = Definition { charset, changes: Vec::new(), foreign_keys, has_check };
                 require(next.tables.insert(table, created).is_none())?;
             }
@@ -183,7 +186,8 @@ impl World {
         let mut rng = Rng::with_seed(seed.into());
         let mut config = Config { dialect: [Dialect::MySql, Dialect::TiDb][rng.usize(..2)], ..config(SHAPE) };
         config.limits.n_appliers = N_APPLIERS;
-        let (parent, child) = (TableName::new("s", "a"), TableName::new("d", "b"));
+        let parent = TableName::new("s", "a");
+        let child = TableName::new("d", "b");
         let mut source =
             Server { schemas: ["s", "d"].map(|it| (it.to_owned(), "utf8mb4")).into(), ..Server::default() };
         let mut table_defs = Vec::new();
@@ -193,11 +197,13 @@ impl World {
             if rng.usize(..3) == 0 {
                 config.merges.unseen.push(table);
             } else {
-                let (table_def, from_sequence_number) = (Some(table_def(&create.sql()).into()), SequenceNumber(0));
+                let table_def = Some(table_def(&create.sql()).into());
+                let from_sequence_number = SequenceNumber(0);
                 table_defs.push(StoredTableDef::new(table, from_sequence_number, table_def));
             }
         }
-        let (target, mut history) = (source.clone(), Vec::new());
+        let target = source.clone();
+        let mut history = Vec::new();
         while history.len() < 20 {
             let statement = Statement::random(&mut rng, history.len() + 1);
             if let Some(next) = source.after(&statement) {
@@ -223,11 +229,14 @@ impl World {
         let fresh = start(SHAPE, &self.config);
         let stored = dm_fence::resume(&self.rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty());
         let resume = stored.unwrap_or(fresh.resume.clone());
-        let (location, rows, table_defs) = (resume.location.clone(), self.rows.clone(), self.table_defs.clone());
+        let location = resume.location.clone();
+        let rows = self.rows.clone();
+        let table_defs = self.table_defs.clone();
         let mut engine = Engine::new(self.config.clone(), Start { resume, rows, table_defs, ..fresh });
         let mut inputs: Vec<Input> = binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "source".into() });
-        let (mut commands, mut now) = (Vec::new(), UnixMillis(0));
+        let mut commands = Vec::new();
+        let mut now = UnixMillis(0);
         for _ in 0..10_000 {
             now.0 += 300;
             engine.handle(now, inputs.pop().unwrap_or(Input::Tick)).map_err(|stop| stop.to_string())?;
@@ -264,12 +273,16 @@ impl World {
         let (applier, progress, table_defs, answer) = match command {
             Command::Ddl(ddl) => {
                 self.execute(ddl.transaction)?;
-                let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
+                let transaction = ddl.transaction;
+                let piece = ddl.piece;
+                let outcome = DdlOutcome::Committed;
                 (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
             }
             // The end of a DDL whose fallback was not needed.
             Command::SkipDdl(ddl) if self.executed.contains(&ddl.transaction.0) => {
-                let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
+                let transaction = ddl.transaction;
+                let piece = ddl.piece;
+                let outcome = DdlOutcome::Committed;
                 (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
             }
             Command::IdleProgress { applier, batch, progress, table_defs, .. } => {

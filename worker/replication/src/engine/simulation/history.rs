@@ -144,7 +144,8 @@ fn step(rng: &mut Rng, n_tables: usize) -> Step {
 fn op(rng: &mut Rng, n_tables: usize) -> Op {
     let table = rng.usize(..n_tables);
     let row = |rng: &mut Rng| (0..12).map(|_| rng.u8(..)).collect::<Vec<u8>>();
-    let (at, column) = (rng.usize(..20), rng.usize(..8));
+    let at = rng.usize(..20);
+    let column = rng.usize(..8);
     match rng.usize(..12) {
         0..=3 => Op::Insert { table, rows: (0..rng.usize(1..=3)).map(|_| row(rng)).collect() },
         4..=6 => Op::Update { table, at, row: row(rng), columns: rng.u8(..) },
@@ -227,7 +228,8 @@ impl History {
             // A DDL on one of several shards stops the run, so there is none here.
             Step::AddColumn(table) | Step::Truncate(table) if plan.is_merged(*table) => {}
             Step::AddColumn(table) => {
-                let (source, name) = (&plan.tables[*table], format!("extra{}", self.added[*table].len()));
+                let source = &plan.tables[*table];
+                let name = format!("extra{}", self.added[*table].len());
                 // ALTER IGNORE restarts an unfinished copy.
                 let alter = if plan.copied && self.ends.len().is_multiple_of(2) { "ALTER IGNORE" } else { "ALTER" };
                 self.binlog.statement("s", &format!("{alter} TABLE {} ADD COLUMN {name} INT", source.name.table));

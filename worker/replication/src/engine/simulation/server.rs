@@ -262,7 +262,8 @@ impl Parser {
             any.push(self.conjunction(table)?);
         }
         let is_met = |row: &[Datum], (column, test): &(usize, Test)| {
-            let (value, kind) = (&row[*column], table.columns[*column].1);
+            let value = &row[*column];
+            let kind = table.columns[*column].1;
             match test {
                 Test::Null => *value == Datum::Null,
                 Test::Same(wanted) => value == wanted,

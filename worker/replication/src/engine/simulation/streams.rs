@@ -81,7 +81,8 @@ fn n_seeds() -> u32 {
 
 /// Each of `kinds` must happen in some seed.
 fn play(world: fn(u32) -> World, n_seeds: u32, kinds: &[&str]) {
-    let (mut counts, mut failures) = (BTreeMap::<&str, u32>::new(), Vec::new());
+    let mut counts = BTreeMap::<&str, u32>::new();
+    let mut failures = Vec::new();
     for seed in 0..n_seeds {
         let mut world = world(seed);
         if let Err(what) = world.run() {
@@ -126,7 +127,8 @@ struct World {
 
 impl World {
     fn new(seed: u32) -> Self {
-        let (mut rng, mut config) = (Rng::with_seed(seed.into()), config(SHAPE));
+        let mut rng = Rng::with_seed(seed.into());
+        let mut config = config(SHAPE);
         let shards = route::Rule {
             schema_pattern: "s".into(),
             table_pattern: "m?".into(),
@@ -141,7 +143,8 @@ impl World {
             target_table: "e".into(),
             ..route::Rule::default()
         };
-        let (has_long_ddls, blocks_d) = (seed % 4 == 2 || seed.is_multiple_of(8), seed.is_multiple_of(8));
+        let has_long_ddls = seed % 4 == 2 || seed.is_multiple_of(8);
+        let blocks_d = seed.is_multiple_of(8);
         let variant = Variant { joins_schemas: !blocks_d, moves_late_table: rng.bool() };
         let routes = if variant.moves_late_table { vec![shards, moved] } else { vec![shards] };
         config.router = route::Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
@@ -153,7 +156,8 @@ impl World {
         if has_long_ddls && rng.bool() {
             config.limits.memory_bytes = 500;
         }
-        let (source, mut target) = (Source::random(&mut rng, variant), Target::new());
+        let source = Source::random(&mut rng, variant);
+        let mut target = Target::new();
         target.blocks_d = blocks_d;
         target.long_ddl_period = if has_long_ddls { rng.u64(1..=3) } else { 0 };
         Self { may_fail_over: seed % 2 == 1, ..Self::of(rng, config, source, target) }
@@ -161,12 +165,14 @@ impl World {
 
     /// With `shard-mode` no target has two tables at one time, because the lock would keep it merged.
     fn routed(seed: u32) -> Self {
-        let (mut rng, mut config) = (Rng::with_seed(seed.into()), config(SHAPE));
+        let mut rng = Rng::with_seed(seed.into());
+        let mut config = config(SHAPE);
         config.router = route::Router::compile(&routed::routes(), CaseSensitivity::Sensitive).unwrap();
         config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         (config.merges.is_listed, config.merges.is_sharded) = (true, seed.is_multiple_of(3));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
-        let (source, mut target) = (routed::history(&mut rng, seed % 3 == 1), Target::new());
+        let source = routed::history(&mut rng, seed % 3 == 1);
+        let mut target = Target::new();
         target.contents = Some(routed::Contents::default());
         target.long_ddl_period = [0, 0, 3, 7][rng.usize(..4)];
         Self { n_faults: 20, ..Self::of(rng, config, source, target) }
@@ -217,7 +223,8 @@ impl World {
                 if let Some((found, wanted)) = self.target.contents.as_ref().zip(self.source.wanted.as_ref()) {
                     found.compare(wanted)?;
                 }
-                let (found, wanted) = (self.target.versions, self.source.versions);
+                let found = self.target.versions;
+                let wanted = self.source.versions;
                 return if found == wanted { Ok(()) } else { Err(format!("{found:?} instead of {wanted:?}")) };
             }
         }
@@ -326,7 +333,8 @@ impl World {
         if self.running.contains_key(&stream) {
             return;
         }
-        let (target, resume) = (&self.target, self.target.resume(stream));
+        let target = &self.target;
+        let resume = self.target.resume(stream);
         self.trace.push(("open", format!("{stream} at {} + {}", resume.low_watermark, resume.committed_above)));
         let start = Start {
             resume,
@@ -385,8 +393,10 @@ impl World {
             return Ok(());
         }
         let main = &self.running[&MAIN].engine;
-        let (last_read, watermark) = (main.last_read(), main.watermark().low_watermark);
-        let (reached, behind) = (main.watermark().clone(), self.core.behind(&main.status()));
+        let last_read = main.last_read();
+        let watermark = main.watermark().low_watermark;
+        let reached = main.watermark().clone();
+        let behind = self.core.behind(&main.status());
         let stream = StreamId::CATCH_UP[self.rng.usize(..2)];
         if self.core.tables_of(stream).next().is_some() {
             self.open(stream);

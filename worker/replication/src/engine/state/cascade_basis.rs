@@ -59,9 +59,11 @@ mod tests {
 
     #[test]
     fn only_cascading_keys_and_shards_of_child_tables_change_the_graph() {
-        let (name, define) = (|it| TableName::new("s", it), |it: &str| table_def(&format!("CREATE TABLE t ({it})")));
+        let name = |it| TableName::new("s", it);
+        let define = |it: &str| table_def(&format!("CREATE TABLE t ({it})"));
         let basis = CascadeBasis::of(&Link::all(&name("child"), &define(CASCADE))).unwrap();
-        let (wider, set_null) = (format!("w INT, {CASCADE}"), CASCADE.replace("CASCADE", "SET NULL"));
+        let wider = format!("w INT, {CASCADE}");
+        let set_null = CASCADE.replace("CASCADE", "SET NULL");
         for (table, target, columns, holds) in [
             ("child", "child", Some(wider.as_str()), true),
             ("child", "child", Some(set_null.as_str()), false),

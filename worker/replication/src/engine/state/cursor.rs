@@ -48,10 +48,12 @@ impl Cursor {
     /// one GTID, so GTIDs cannot confirm their numbers. They are certain only if this is the first transaction after
     /// the low watermark, and no other has commits above it.
     pub(super) fn has_ambiguous_slices(&self) -> bool {
-        let (transaction, Numbering { resume, elsewhere, .. }) = (self.intake.transaction_first(), &self.numbering);
+        let transaction = self.intake.transaction_first();
+        let Numbering { resume, elsewhere, .. } = &self.numbering;
         let is_alone = || {
             // `read`: all GTIDs up to and including this transaction. `named`: the GTIDs of `committed_above`.
-            let (read, named) = (self.stream.span().end.gtid, &resume.committed_above_gtid);
+            let read = self.stream.span().end.gtid;
+            let named = &resume.committed_above_gtid;
             transaction == resume.low_watermark.next()
                 && resume.committed_above.contains(transaction)
                 && self.stream.gtid().is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
@@ -91,7 +93,8 @@ impl Cursor {
 
     /// In a task that took over from the original DM: whether that has already applied the current change of `table`.
     pub(in crate::engine) fn written_by_dm(&self, config: &Config, table: &TableName) -> Written {
-        let (end, gtid) = (self.stream.event_end(), self.stream.gtid());
+        let end = self.stream.event_end();
+        let gtid = self.stream.gtid();
         config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, end, gtid))
     }
 

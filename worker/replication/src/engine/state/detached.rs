@@ -337,7 +337,8 @@ impl DetachedTables {
     /// Checks that a begun DDL still has the same sequence number. The target records its progress under that number,
     /// so otherwise it would run twice, and another DDL would be mistaken for it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
-        let (begun, transaction) = (&self.begun_ddls, cursor.number());
+        let begun = &self.begun_ddls;
+        let transaction = cursor.number();
         let Some(gtid) = cursor.stream.gtid().filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
             return Ok(());
         };

@@ -207,7 +207,8 @@ impl ForeignKeys {
         key: &ForeignKey,
         answer: &SourceTableDef,
     ) -> Result<ForeignKey, RunError> {
-        let (mut key, target) = (key.clone(), key.parent(&child.target));
+        let target = key.parent(&child.target);
+        let mut key = key.clone();
         let routed = schemas.catalog.shards_of(&target).map(|routed| &routed.source);
         let seen = schemas.table_defs.tables().map(|(name, _)| name).chain(routed);
         let parent = match parents::source_of(&target, seen, &answer.later, &self.config) {
@@ -338,7 +339,8 @@ impl ForeignKeyResolver<'_> {
         let links = self.links()?;
         // DROP DATABASE does not name its tables, so they are discovered as parents. They may be children too: repeat
         // until no new one appears.
-        let (n_dropped, keys) = (self.foreign_keys.dropped.len(), &mut *self.foreign_keys);
+        let n_dropped = self.foreign_keys.dropped.len();
+        let keys = &mut *self.foreign_keys;
         let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
         keys.dropped.extend(parents.cloned());
         if keys.dropped.len() > n_dropped {
@@ -430,7 +432,8 @@ impl ForeignKeyResolver<'_> {
             }
             let keeps =
                 |event| matches!(self.config.event_filter.evaluate_dml(&routed.source, event), FilterDecision::Keep);
-            let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
+            let deletes = keeps(EventName::Delete);
+            let updates = keeps(EventName::Update);
             links.push(Link {
                 comparisons: comparisons(self.config, &link),
                 target: routed.target.clone(),

@@ -66,7 +66,8 @@ impl Rollbacks {
         if self.rollbacks_of_transaction(cursor).is_some() || !cuts_slice() {
             return self.waits_for_rollbacks(cursor).then_some(Blocked::Rollbacks);
         }
-        let (server_uuid, start) = (cursor.stream.server_uuid().to_owned(), cursor.stream.transaction_start().clone());
+        let server_uuid = cursor.stream.server_uuid().to_owned();
+        let start = cursor.stream.transaction_start().clone();
         questions.push_back(Command::ReadRollbacks { start: start.clone(), server_uuid: server_uuid.clone() });
         self.ahead = Some(RollbacksAhead { server_uuid, start, found: None });
         Some(Blocked::Rollbacks)
@@ -99,7 +100,8 @@ impl Rollbacks {
     }
 
     fn rollbacks_of_transaction(&self, cursor: &Cursor) -> Option<&RollbacksAhead> {
-        let (server_uuid, start) = (cursor.stream.server_uuid(), cursor.stream.transaction_start());
+        let server_uuid = cursor.stream.server_uuid();
+        let start = cursor.stream.transaction_start();
         self.ahead.as_ref().filter(|it| it.start == *start && it.server_uuid == server_uuid)
     }
 

@@ -159,7 +159,8 @@ impl Schemas {
     /// Requests, once, the source's current table definition and the DDL logged since this transaction.
     pub(in crate::engine) fn ask_source(&mut self, cursor: &Cursor, table: &TableName) -> Blocked {
         if self.table_defs.ask(table) {
-            let (from, server_uuid) = (cursor.stream.transaction_location(), cursor.stream.server_uuid().to_owned());
+            let from = cursor.stream.transaction_location();
+            let server_uuid = cursor.stream.server_uuid().to_owned();
             self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
         }
         Blocked::SourceTableDef(table.clone())

@@ -12,7 +12,8 @@ use crate::{
 };
 
 fn other_source(routes: &[route::Rule]) -> OtherSources {
-    let (id, allowed) = (SourceId::parse("two").unwrap(), block_allow::Rule::default());
+    let id = SourceId::parse("two").unwrap();
+    let allowed = block_allow::Rule::default();
     OtherSources::compile([(&id, &allowed, routes)], Some(CaseSensitivity::Sensitive)).unwrap()
 }
 
@@ -166,7 +167,8 @@ fn a_dropped_schema_takes_its_own_tables_and_no_others() {
             assert_eq!(executed(&script), expected, "{}", script.log);
         }
     };
-    let (drop_s, schema) = ("DROP DATABASE s", "DROP DATABASE IF EXISTS s");
+    let drop_s = "DROP DATABASE s";
+    let schema = "DROP DATABASE IF EXISTS s";
     check(&["s.u"], &[drop_s], &[schema]);
     check(&["s.u", "s.out"], &[drop_s], &["DROP TABLE IF EXISTS o.out", schema]);
     check(&["a.t", "s.u", "s.v"], &[drop_s], &["DROP TABLE IF EXISTS s.u", "DROP TABLE IF EXISTS s.v"]);
@@ -209,8 +211,10 @@ fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
 
 #[test]
 fn only_tables_of_that_place_share_a_target() {
-    let (one, two) = (("one", Existence::Exists), ("two", Existence::Exists));
-    let (truncate, drop) = ("TRUNCATE TABLE o.t", "DROP TABLE IF EXISTS o.t");
+    let one = ("one", Existence::Exists);
+    let two = ("two", Existence::Exists);
+    let truncate = "TRUNCATE TABLE o.t";
+    let drop = "DROP TABLE IF EXISTS o.t";
     let check = |tables: &[(&str, Existence)], statements: &[&str], expected: &[&str]| {
         let script = read(listed(tables), statements);
         assert_eq!(executed(&script), expected, "{}", script.log);

@@ -19,7 +19,9 @@ const STEPS: [Step; 5] =
 
 /// A transaction with a row before and after the steps, and the ids of the rows that remain.
 fn transaction(shape: Shape, steps: &[Step], commits: bool) -> (Binlog, Vec<i32>) {
-    let (mut binlog, mut ids, mut savepoints) = (Binlog::new(shape), Vec::new(), Vec::new());
+    let mut binlog = Binlog::new(shape);
+    let mut ids = Vec::new();
+    let mut savepoints = Vec::new();
     binlog.begin();
     for (id, step) in (1..).zip([Step::Insert].iter().chain(steps).chain(&[Step::Insert])) {
         match *step {

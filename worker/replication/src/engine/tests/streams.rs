@@ -128,7 +128,8 @@ fn a_new_foreign_key_keeps_its_place_among_the_ddls_of_its_parent() {
 
 #[test]
 fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions() {
-    let (mut binlog, other) = (Binlog::new(SHAPE), TableName::new("s", "u"));
+    let mut binlog = Binlog::new(SHAPE);
+    let other = TableName::new("s", "u");
     one_insert(&mut binlog, &t(), 1);
     one_insert(&mut binlog, &other, 2);
     binlog.statement("s", "ALTER TABLE t ADD COLUMN w INT");
@@ -202,7 +203,8 @@ fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
         binlog.statement("s", sql);
     }
     let mut start = start(SHAPE, &sharded());
-    let (behind, progress) = (TableName::new("s", behind), TableProgress::of_stream(&start.resume));
+    let behind = TableName::new("s", behind);
+    let progress = TableProgress::of_stream(&start.resume);
     start.role.tables = vec![TableStream::new(behind, progress, TableState::Ready, UnixMillis(0))];
     let mut script = read(sharded(), start, &binlog);
     finish_ddls(&mut script).unwrap();
@@ -213,7 +215,8 @@ fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
 #[test]
 fn with_shards_only_the_later_one_of_a_new_key_and_a_rename_waits() {
     let key = |child, parent| format!("CREATE TABLE {child} (id INT, FOREIGN KEY (id) REFERENCES {parent} (id))");
-    let (rename, nothing) = ("RENAME TABLE p TO q", Vec::<String>::new());
+    let rename = "RENAME TABLE p TO q";
+    let nothing = Vec::<String>::new();
     assert_eq!(waiting_in_sharded_task("p", &[&key("c", "p")]), ["c for p"]);
     assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p"), rename]), ["p for c", "q for p"]);
     assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p")]), nothing, "the next shard may need the parent");
@@ -225,12 +228,14 @@ fn with_shards_only_the_later_one_of_a_new_key_and_a_rename_waits() {
 fn a_catch_up_stream_hears_of_a_parent_that_has_left_after_its_start() {
     let mut binlog = Binlog::new(SHAPE);
     binlog.statement("s", "CREATE TABLE c (id INT, FOREIGN KEY (id) REFERENCES p (id))");
-    let (child, parent) = (TableName::new("s", "c"), TableName::new("s", "p"));
+    let child = TableName::new("s", "c");
+    let parent = TableName::new("s", "p");
     for (parent_goes_on_at, waits) in [(1, true), (2, false)] {
         let mut start = start(SHAPE, &sharded());
         start.role.stream = dm_fence::StreamId::CATCH_UP[0];
         start.rows.iter_mut().for_each(|row| row.stream = start.role.stream);
-        let (progress, state) = (TableProgress::of_stream(&start.resume), TableState::Applied(start.role.stream));
+        let progress = TableProgress::of_stream(&start.resume);
+        let state = TableState::Applied(start.role.stream);
         start.role.tables = vec![TableStream::new(child.clone(), progress, state, UnixMillis(0))];
         let mut script = read(sharded(), start, &binlog);
         script.input(Input::ReadUntil(None)).unwrap();

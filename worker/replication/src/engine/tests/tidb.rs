@@ -40,7 +40,8 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
         let location = script.engine.stream_location().clone();
         let mut inputs: Vec<Input> = binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "uuid-a".into() });
-        let (mut n_statements, mut n_rows) = (Vec::new(), 0);
+        let mut n_statements = Vec::new();
+        let mut n_rows = 0;
         while let Some(input) = inputs.pop() {
             script.engine.handle(script.now, input).unwrap();
             while let Some(command) = script.engine.poll() {

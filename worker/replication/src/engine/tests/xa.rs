@@ -78,7 +78,8 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
     let mut prepared = Binlog::new(SHAPE);
     prepared.xa(b'a', 1, false);
     let mut engine = Engine::new(config.clone(), start(SHAPE, &config));
-    let (mut stored, mut inputs) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut inputs = Vec::new();
     let location = engine.stream_location().clone();
     let events = prepared.stream(&location.position);
     inputs.push(Input::StreamStarted { location, server_uuid: "uuid-a".into() });
@@ -171,7 +172,8 @@ fn replicate_from(older: &Binlog, binlog: &Binlog, offset: u64, prepared: Vec<(X
 
 #[test]
 fn what_was_prepared_before_the_start_is_found_in_the_binlog() {
-    let (mut older, mut binlog) = (Binlog::new(SHAPE), Binlog::new(SHAPE));
+    let mut older = Binlog::new(SHAPE);
+    let mut binlog = Binlog::new(SHAPE);
     for (xid, row) in [(b'a', 1), (b'b', 2), (b'c', 3)] {
         older.xa(xid, row, false);
     }

@@ -28,7 +28,8 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
     }
     let context = ParseContext { tidb_comments: false, ..*context };
     let logged = masked(sql, collation.and_then(charset::of_collation_number).unwrap_or("binary"), context.sql_mode);
-    let (logged_spans, logged_tables) = (spans(&logged, &context), tables(&logged, &context).unwrap_or_default());
+    let logged_spans = spans(&logged, &context);
+    let logged_tables = tables(&logged, &context).unwrap_or_default();
     // This begins a comment in some charsets, and could hide the very quote that makes a reading impossible.
     let may_have_comment = sql.windows(3).any(|it| matches!(it, [b'-', b'-', 0x80..=0xff]));
     // Tokenize under every other mode and charset, and look for a valid reading with different quoted ranges.
@@ -53,7 +54,8 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
 
 /// The text with a letter for each byte of a non-ASCII character.
 fn masked(mut sql: &[u8], charset: &str, sql_mode: SqlMode) -> String {
-    let (mut text, mut is_escaped) = (String::with_capacity(sql.len()), false);
+    let mut text = String::with_capacity(sql.len());
+    let mut is_escaped = false;
     while let Some((bytes, rest)) = sql.split_at_checked(if is_escaped { 1 } else { character_len(charset, sql) }) {
         text.extend(bytes.iter().map(|byte| if bytes.is_ascii() { char::from(*byte) } else { 'z' }));
         is_escaped = !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
@@ -65,7 +67,8 @@ fn masked(mut sql: &[u8], charset: &str, sql_mode: SqlMode) -> String {
 /// The strings and quoted names. `None` if no server accepts the text: a quote or parenthesis stays open, or a backslash
 /// other than that of `\N` is outside quotes.
 fn spans(text: &str, context: &ParseContext) -> Option<Vec<Span>> {
-    let (mut spans, mut depth) = (Vec::new(), 0_usize);
+    let mut spans = Vec::new();
+    let mut depth = 0_usize;
     for token in lex(text, context).ok()?.tokens {
         match token.kind {
             TokenKind::Symbol('\\') if !text[token.span.end..].starts_with('N') => return None,

@@ -100,7 +100,8 @@ fn list(config: &Config, history: &[Event], now: &Source, in_target: &[TableName
 
 #[test]
 fn the_list_has_the_tables_of_the_start() {
-    let (config, all) = (config(Shape::MariaDb), Event::all());
+    let config = config(Shape::MariaDb);
+    let all = Event::all();
     let firsts = [None, Some(&[][..]), Some(&["a"]), Some(&NAMES)].map(|it| it.map(|it| it.iter().copied().collect()));
     for first in firsts {
         let mut histories: Vec<(Vec<Event>, Source)> = vec![(Vec::new(), first.clone())];
@@ -128,7 +129,8 @@ fn the_list_has_the_tables_of_the_start() {
 
 #[test]
 fn a_table_that_may_exist_counts_only_if_its_target_does() {
-    let (config, now) = (config(Shape::MariaDb), Some(NAMES.into()));
+    let config = config(Shape::MariaDb);
+    let now = Some(NAMES.into());
     let history = [Event::Create("IF NOT EXISTS", "a"), Event::Drop("IF EXISTS", "b"), Event::Create("", "b")];
     let found = list(&config, &history, &now, &[TableName::new("S", "B")]);
     assert_eq!(found, [("b".to_owned(), Existence::MayExist)].into());
@@ -154,8 +156,8 @@ fn a_copy_is_the_list_only_if_it_knows_every_table() {
 
 #[test]
 fn only_a_position_in_this_log_says_where_the_first_events_begin() {
-    let (at, gtids) =
-        (|offset| BinlogPosition::new("b.000001", offset), dm_model::GtidSet::empty(dm_model::Flavor::MySql));
+    let at = |offset| BinlogPosition::new("b.000001", offset);
+    let gtids = dm_model::GtidSet::empty(dm_model::Flavor::MySql);
     let first = |offset, gtid, counted_in| first_position(&Location::new(at(offset), gtid), counted_in, "one", &at(90));
     assert_eq!([first(50, None, "one"), first(50, None, "")], [Some(at(50)), Some(at(50))]);
     assert_eq!(first(99, Some(gtids.clone()), ""), Some(BinlogPosition::default()));

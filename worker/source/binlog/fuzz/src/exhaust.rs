@@ -29,7 +29,8 @@ fn visit(tables: &mut Tables, body: &Body<'_>) {
         Body::Rows(rows) => {
             let Ok(table) = tables.get(rows.table_id) else { return };
             let Ok(mut reader) = rows.reader(&table.plan) else { return };
-            let (mut before, mut after) = (Vec::new(), Vec::new());
+            let mut before = Vec::new();
+            let mut after = Vec::new();
             while let Ok(true) = reader.next(&mut before, &mut after) {
                 for value in before.iter().chain(&after) {
                     if let dm_binlog::Value::Json(document) = value {

@@ -24,7 +24,9 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
     extended.set(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA, input.starts_with(b"\n\n"));
     let mut session = SessionTracker::new(capabilities, Dialect::MariaDb, None).with_extended(extended);
     let mut standby = Standby::new(Dialect::MySql);
-    let (mut server, mut programs, mut output) = (Server::default(), Programs::default(), Vec::new());
+    let mut server = Server::default();
+    let mut programs = Programs::default();
+    let mut output = Vec::new();
     server.has_eof_packets = capabilities == 0;
     for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32) {
         let (from_client, mut from_server) = match kind {

@@ -193,7 +193,8 @@ fn insert(table_id: u8, present: u8, row: &[u8]) -> Vec<u8> {
 fn rows_are_read_by_the_plan_of_their_table_map() {
     let mut decoder = decoder(Flavor::MySql);
     let mut tables = Tables::new();
-    let (first, again) = (table_map(5), table_map(5));
+    let first = table_map(5);
+    let again = table_map(5);
     let Body::TableMap(map) = body(&mut decoder, &first) else { panic!() };
     let table = tables.learn(&map).unwrap();
     assert_eq!((table.schema.as_str(), table.name.as_str()), ("d", "t"));
@@ -205,7 +206,8 @@ fn rows_are_read_by_the_plan_of_their_table_map() {
     let Body::Rows(rows) = body(&mut decoder, &event) else { panic!() };
     assert!(rows.is_statement_end() && rows.image_is_full() && !rows.is_dummy());
     let mut reader = rows.reader(&tables.get(5).unwrap().plan).unwrap();
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     assert!(reader.next(&mut before, &mut after).unwrap());
     assert_eq!(after, [Value::Int { value: -1, width: 4 }, Value::Bytes(b"hi")]);
     assert!(reader.next(&mut before, &mut after).unwrap());
@@ -232,7 +234,8 @@ fn images_that_lack_columns_are_refused() {
 
     // One who needs no second column reads the others.
     let mut reader = rows.reader_without(&table.plan, |column| column == 1).unwrap();
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     assert!(reader.next(&mut before, &mut after).unwrap());
     let row = [Value::Int { value: 1, width: 4 }, Value::Null];
     assert_eq!(after, row);

@@ -85,7 +85,9 @@ impl GtidEvent {
             original_commit_micros: None,
             transaction_length: None,
         };
-        let (mut uuid, mut tag, mut number) = (None, "", None);
+        let mut uuid = None;
+        let mut tag = "";
+        let mut number = None;
         while !cursor.is_empty() {
             let field = cursor.varlen(what)?;
             match field {
@@ -148,7 +150,8 @@ pub(crate) fn read_previous(mut cursor: Cursor<'_>) -> Result<Set, Error> {
         let tag = if tagged { read_tag(&mut cursor)? } else { "" };
         let sid = Sid { uuid, tag: tag.to_owned() };
         for _ in 0..cursor.u64(what)? {
-            let (first, end) = (cursor.u64(what)?, cursor.u64(what)?);
+            let first = cursor.u64(what)?;
+            let end = cursor.u64(what)?;
             if first == 0 || end <= first {
                 return Err(Error::Corrupt { what: "an interval of a previous GTIDs event" });
             }

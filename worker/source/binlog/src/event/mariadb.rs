@@ -42,7 +42,8 @@ impl<'a> MariaDbGtid<'a> {
         let commit_id = if flags & Self::FLAG_GROUP_COMMIT_ID != 0 { Some(cursor.u64(what)?) } else { None };
         let xa = if flags & (Self::FLAG_PREPARED_XA | Self::FLAG_COMPLETED_XA) != 0 {
             let format_id = cursor.u32(what)?;
-            let (gtrid_len, bqual_len) = (cursor.u8(what)?, cursor.u8(what)?);
+            let gtrid_len = cursor.u8(what)?;
+            let bqual_len = cursor.u8(what)?;
             let gtrid = cursor.take(usize::from(gtrid_len), what)?;
             let bqual = cursor.take(usize::from(bqual_len), what)?;
             Some(XaState { completed: flags & Self::FLAG_COMPLETED_XA != 0, format_id, gtrid, bqual })
@@ -85,7 +86,9 @@ impl GtidList {
         let head = cursor.u32(what)?;
         let mut ids = Vec::new();
         for _ in 0..head & 0x0fff_ffff {
-            let (domain, server, sequence) = (cursor.u32(what)?, cursor.u32(what)?, cursor.u64(what)?);
+            let domain = cursor.u32(what)?;
+            let server = cursor.u32(what)?;
+            let sequence = cursor.u64(what)?;
             ids.push(Id { domain, server, sequence });
         }
         Ok(Self { ids, flags: (head >> 28) as u8 })

@@ -169,7 +169,9 @@ impl<'a> StatusVars<'a> {
                 }
                 3 => vars.auto_increment = Some((cursor.u16(what)?, cursor.u16(what)?)),
                 4 => {
-                    let (client, connection, server) = (cursor.u16(what)?, cursor.u16(what)?, cursor.u16(what)?);
+                    let client = cursor.u16(what)?;
+                    let connection = cursor.u16(what)?;
+                    let server = cursor.u16(what)?;
                     vars.charset = Some(CharsetTriple { client, connection, server });
                 }
                 5 => vars.time_zone = Some(short(&mut cursor)?),

@@ -159,10 +159,15 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
         }
         DATE | DATETIME | TIMESTAMP => {
             let packed = cursor.u64(what)? as i64;
-            let (whole, micros) = (packed.unsigned_abs() >> 24, packed.unsigned_abs() & 0xff_ffff);
+            let whole = packed.unsigned_abs() >> 24;
+            let micros = packed.unsigned_abs() & 0xff_ffff;
             let months = whole >> 22;
-            let (year, month, day) = (months / 13, months % 13, (whole >> 17) & 31);
-            let (hour, minute, second) = ((whole >> 12) & 31, (whole >> 6) & 63, whole & 63);
+            let year = months / 13;
+            let month = months % 13;
+            let day = (whole >> 17) & 31;
+            let hour = (whole >> 12) & 31;
+            let minute = (whole >> 6) & 63;
+            let second = whole & 63;
             if column_type == DATE {
                 write_display(format_args!("\"{year:04}-{month:02}-{day:02}\""), out);
             } else {
@@ -172,9 +177,12 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
         }
         TIME => {
             let packed = cursor.u64(what)? as i64;
-            let (whole, micros) = (packed.unsigned_abs() >> 24, packed.unsigned_abs() & 0xff_ffff);
+            let whole = packed.unsigned_abs() >> 24;
+            let micros = packed.unsigned_abs() & 0xff_ffff;
             let sign = if packed < 0 { "-" } else { "" };
-            let (hours, minute, second) = ((whole >> 12) & 0x3ff, (whole >> 6) & 63, whole & 63);
+            let hours = (whole >> 12) & 0x3ff;
+            let minute = (whole >> 6) & 63;
+            let second = whole & 63;
             write_display(format_args!("\"{sign}{hours:02}:{minute:02}:{second:02}.{micros:06}\""), out);
         }
         _ => {

@@ -69,7 +69,8 @@ pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Va
 /// Decimal digits YYYYMMDDHHMMSS.
 pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValueProblem> {
     let digits = cursor.get_uint_le(8).ok_or(SHORT)?;
-    let (date, time) = (digits / 1_000_000, digits % 1_000_000);
+    let date = digits / 1_000_000;
+    let time = digits % 1_000_000;
     if date > 99_991_231 {
         return Err("its date is out of range");
     }

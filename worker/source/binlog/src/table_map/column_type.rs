@@ -107,7 +107,8 @@ impl ColumnType {
                 Self::Varchar { max_bytes, prefix: prefix_of(max_bytes) }
             }
             16 => {
-                let (bits, bytes) = (metadata.u8(what)?, metadata.u8(what)?);
+                let bits = metadata.u8(what)?;
+                let bytes = metadata.u8(what)?;
                 let bits = u16::from(bytes) * 8 + u16::from(bits);
                 Self::Bit { bits: checked(bits, 64)? }
             }

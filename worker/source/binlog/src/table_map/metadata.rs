@@ -215,8 +215,9 @@ mod tests {
         const MINIMAL: &[u8] = b"\x01\x01\x00\x02\x05\x2d\x00\x3f\x05\x3f\x07\x01\x01";
         const MORE: &[u8] = b"\x04\x13\x02id\x03pos\x01a\x01b\x01c\x01d\x03raw\x08\x01\x00";
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
-        let (int, point, blob) =
-            (ColumnType::Int { width: 4 }, ColumnType::Geometry { prefix: 4 }, ColumnType::Blob { prefix: 2 });
+        let int = ColumnType::Int { width: 4 };
+        let point = ColumnType::Geometry { prefix: 4 };
+        let blob = ColumnType::Blob { prefix: 2 };
         let columns = [int, point, text, text, text, text, blob];
         let minimal = OptionalMetadata::read(MINIMAL, &columns, Flavor::MariaDb).unwrap();
         assert_eq!(minimal.collations.unwrap(), [None, Some(63), Some(45), Some(45), Some(45), Some(45), Some(63)]);

@@ -123,7 +123,8 @@ mod tests {
             ("ALTER TABLE t DROP a, ADD a INT", true),
             ("ALTER IGNORE TABLE t ADD a INT UNIQUE", true),
         ] {
-            let (mut changed, table) = (ChangedTables::default(), TableName::new("shop", "t"));
+            let mut changed = ChangedTables::default();
+            let table = TableName::new("shop", "t");
             changed.add(sql.as_bytes(), "shop", &ParseContext::default());
             assert_eq!((changed.may_contain(&table), changed.may_have_other_change(&table)), (true, is_other), "{sql}");
         }

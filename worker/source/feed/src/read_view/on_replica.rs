@@ -95,7 +95,8 @@ async fn read_binlog(
     let dump = Dump { heartbeat: HEARTBEAT, ..Dump::new(primary, facts, SILENCE_LIMIT) };
     let opened = dump.open(&DumpStart::Position { file: start.file.clone(), offset: start.offset }).await;
     let mut events = opened.map_err(|error| error.into_cause().map_or(Error::SeveralServers, Error::from))?;
-    let (mut decoder, mut boundary) = (Decoder::new(facts.flavor), TransactionBoundary::at(Location::new(start, None)));
+    let mut decoder = Decoder::new(facts.flavor);
+    let mut boundary = TransactionBoundary::at(Location::new(start, None));
     while !boundary.end.position.has_reached(&end) {
         let closed = || Error::Read(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
         let raw = events.next().await.map_err(Error::Read)?.ok_or_else(closed)?;

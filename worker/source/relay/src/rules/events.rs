@@ -33,7 +33,8 @@ pub(crate) fn gap_before(header: &Header, offset: u64) -> u32 {
 
 /// The length of the intact events at the front of `bytes`, which were read at `offset`, or why the first is damaged.
 pub(crate) fn intact_len(bytes: &[u8], offset: u64, decoder: &Decoder) -> std::result::Result<usize, String> {
-    let (mut decoder, mut len) = (decoder.clone(), 0);
+    let mut decoder = decoder.clone();
+    let mut len = 0;
     for (header, raw) in split(bytes) {
         let verified = match gap_before(&header, offset + len as u64) {
             0 => decoder.verify(&header, raw).map_err(|error| error.to_string()),
@@ -100,7 +101,8 @@ pub(crate) struct Head {
 impl Head {
     /// `None` if `bytes`, which begin with the file's first event, do not have all of it.
     pub(crate) fn decode(flavor: Flavor, bytes: &[u8]) -> Option<Self> {
-        let (mut decoder, created) = (Decoder::new(flavor), Header::read(bytes).ok()?.timestamp);
+        let mut decoder = Decoder::new(flavor);
+        let created = Header::read(bytes).ok()?.timestamp;
         for (_, raw) in split(bytes) {
             let previous = match decoder.decode(raw).ok()?.body {
                 Body::FormatDescription(_) | Body::Ignorable => continue,
@@ -141,8 +143,10 @@ impl Tracker {
 
     /// Takes the next event. Returns its body, except for the frequent types that cannot end a transaction.
     pub(crate) fn pass<'a>(&mut self, header: &Header, raw: &'a [u8]) -> Result<Option<Body<'a>>> {
-        let (was_between, boundary) = (self.is_between_transactions(), &mut self.boundary);
-        let (start, kind) = (boundary.offset, header.event_type);
+        let was_between = self.is_between_transactions();
+        let boundary = &mut self.boundary;
+        let start = boundary.offset;
+        let kind = header.event_type;
         boundary.offset += raw.len() as u64;
         if [EventType::TABLE_MAP, EventType::ANNOTATE_ROWS].contains(&kind)
             || (EventType::WRITE_ROWS_V1..=EventType::DELETE_ROWS_V1).contains(&kind)

@@ -78,7 +78,8 @@ fn a_reader_never_starts_after_its_gtids() {
 #[test]
 fn offsets_pass_four_gib_and_a_missing_event_is_noticed() {
     let start = (1 << 32) - 10;
-    let (mut mirror, mut file) = (Mirror::new(FLAVOR, at(start)), Vec::new());
+    let mut mirror = Mirror::new(FLAVOR, at(start));
+    let mut file = Vec::new();
     mirror.push(&xid(start), &mut file).unwrap();
     mirror.push(&xid(start + 27), &mut file).unwrap();
     assert_eq!(mirror.at, at(start + 54));

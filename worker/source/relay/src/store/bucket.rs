@@ -24,7 +24,8 @@ impl Bucket {
     }
 
     pub(super) async fn list(&self) -> Result<Vec<(String, File)>> {
-        let (mut segments, mut files) = (Segments::new(), BTreeMap::new());
+        let mut segments = Segments::new();
+        let mut files = BTreeMap::new();
         for entry in self.storage.list_all().await? {
             let (path, range) = parse_segment(&entry.name).unwrap_or((&entry.name, 0..0));
             let Some((subdir, name)) = path.split_once('/') else { continue };

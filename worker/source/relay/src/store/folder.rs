@@ -78,7 +78,8 @@ pub(super) fn list(root: &Path) -> io::Result<Vec<(String, File)>> {
 
 /// At least the event at `offset`, as far as the file has it.
 pub(super) fn read(path: &Path, offset: u64) -> io::Result<Bytes> {
-    let (mut file, mut bytes) = (fs::File::open(path)?, Vec::with_capacity(READ_BYTES));
+    let mut file = fs::File::open(path)?;
+    let mut bytes = Vec::with_capacity(READ_BYTES);
     file.seek(SeekFrom::Start(offset))?;
     (&file).take(READ_BYTES as u64).read_to_end(&mut bytes)?;
     let header = Header::read(&bytes).ok().filter(|it| crate::rules::events::gap_before(it, offset) == 0);

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn more_events_do_not_extend_a_pause() {
-        let (mut batching, start) = (Batching::new(), Instant::now());
+        let mut batching = Batching::new();
+        let start = Instant::now();
         assert!(!batching.should_pause(start));
         batching.record(100, start);
         batching.record(100, start + INTERVAL / 2);
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_backlog_suspends_the_pauses() {
-        let (mut batching, start) = (Batching::new(), Instant::now());
+        let mut batching = Batching::new();
+        let start = Instant::now();
         for (idx, n_bytes, pauses) in [(0_u32, 2 * BUSY_BYTES, false), (1, 100, false), (2, 100, true)] {
             let now = start + INTERVAL * idx;
             batching.record(n_bytes, now);

@@ -19,8 +19,11 @@ use crate::{
 };
 
 pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, upstream: &Upstream) -> Result<Tracker> {
-    let (last, flavor) = (shared.state.borrow().catalog.subdirs.last().cloned(), upstream.facts.flavor);
-    let (mut starts, mut follows_reset, mut suffix) = (Vec::new(), false, 1);
+    let last = shared.state.borrow().catalog.subdirs.last().cloned();
+    let flavor = upstream.facts.flavor;
+    let mut starts = Vec::new();
+    let mut follows_reset = false;
+    let mut suffix = 1;
     if let Some(last) = last {
         let continuity = compare(store, &last, upstream).await?;
         if let Continuity::Intact(decoder) = continuity {
@@ -34,7 +37,8 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
             Start::At { server: last.meta.server, location: last.end }
         });
     } else {
-        let (source, consumers) = (&settings.source, shared.consumers.borrow().clone());
+        let source = &settings.source;
+        let consumers = shared.consumers.borrow().clone();
         starts.extend(Start::given(&source.relay_binlog_name, &source.relay_binlog_gtid, flavor));
         starts.extend(needs::read(consumers, source, flavor).await.into_iter().map(|need| need.start));
     }
@@ -43,7 +47,8 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
         first_idx = first_idx.min(file_idx(upstream, start).await?);
     }
     let end = Location::new(BinlogPosition::new(&upstream.files[first_idx].name, FIRST), Some(upstream.purged.clone()));
-    let (server, purged) = (upstream.facts.server_uuid.clone(), upstream.purged.clone());
+    let server = upstream.facts.server_uuid.clone();
+    let purged = upstream.purged.clone();
     let meta = Meta { stored: end.clone(), server, purged, follows_reset };
     let subdir =
         Subdir { name: format!("{}.{suffix:06}", upstream.label().await?), meta, files: Vec::new(), end: end.clone() };

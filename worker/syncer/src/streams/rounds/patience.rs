@@ -32,7 +32,8 @@ impl Patience {
     /// Returns `None` if `attempt` exceeds both `max-view-age` and twice the duration of the last attempt.
     pub(super) async fn wait<T>(&self, attempt: impl Future<Output = T>) -> Option<T> {
         let last = *self.last.lock();
-        let (since, limit) = (Instant::now(), self.shortest.max(last * 2));
+        let since = Instant::now();
+        let limit = self.shortest.max(last * 2);
         let result = timeout(limit, attempt).await.ok();
         *self.last.lock() = since.elapsed();
         if result.is_none() {

@@ -22,7 +22,8 @@ pub(super) async fn give_up(
     tables: &BTreeSet<TableName>,
     at: SequenceNumber,
 ) -> Result<(), EarlyEnd> {
-    let (Some(patterns), target) = (&streams.config.online_ddl, &streams.ownership.target) else { return Ok(()) };
+    let Some(patterns) = &streams.config.online_ddl else { return Ok(()) };
+    let target = &streams.ownership.target;
     let mut conn = streams.control.connect_reader().await?;
     let stored = table_defs::load(&mut conn, target).await?;
     let _closed = conn.disconnect().await;

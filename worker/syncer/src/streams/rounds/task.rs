@@ -64,7 +64,8 @@ impl RoundTask {
     async fn reach_view(&self, round: &Round<'_>) -> Result<Option<(View, Permit)>, EarlyEnd> {
         let source = &self.ownership.source;
         for _ in 0..MAX_CATCH_UPS {
-            let (since, location) = (Instant::now(), source.end_of_log().await?);
+            let since = Instant::now();
+            let location = source.end_of_log().await?;
             self.advance(SnapshotPosition { server: source.facts.server_uuid.clone(), location }, false).await;
             if since.elapsed() <= NEAR {
                 break;

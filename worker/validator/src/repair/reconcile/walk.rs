@@ -95,7 +95,8 @@ enum Detail {
 impl<'a> Walk<'a> {
     pub(super) fn new(table: &'a Table, servers: &'a mut Servers, tally: &'a mut Tally) -> Self {
         let n_batch_keys = if table.plan.has_unique_key { BATCH_KEYS } else { BATCH_KEYS_WITHOUT_INDEX };
-        let (blocked, eviction) = (BTreeSet::new(), Eviction::None);
+        let blocked = BTreeSet::new();
+        let eviction = Eviction::None;
         Self { table, servers, tally, n_batch_keys, blocked, n_blocked_bytes: 0, eviction }
     }
 
@@ -113,7 +114,8 @@ impl<'a> Walk<'a> {
 
     async fn walk(&mut self) -> Result<()> {
         for traversal in self.table.plan.traversals() {
-            let (mut lower, mut driver) = (None, traversal.driver);
+            let mut lower = None;
+            let mut driver = traversal.driver;
             loop {
                 let mut upper = self.bound(&traversal, driver, lower.as_ref()).await?;
                 // The target may have many new rows after the former source's last one.
@@ -236,7 +238,8 @@ impl<'a> Walk<'a> {
     /// The deletes, which free unique values and so come first; the other statements; and the key of each of those.
     fn statements(&self, batch: &Batch) -> Result<(Vec<Write>, Vec<Write>, Vec<Key>)> {
         let mut deletes = Vec::from_iter(self.delete_all(batch, |versions| versions.in_target.is_absent())?);
-        let (mut writes, mut keys) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut keys = Vec::new();
         for (key, versions) in batch {
             let Versions { hashes, values, kept, .. } = versions;
             let write = match self.action(versions) {
@@ -256,7 +259,9 @@ impl<'a> Walk<'a> {
 
     /// The statement that deletes all rows of the selected keys, if the former source has any.
     fn delete_all(&self, batch: &Batch, is_selected: impl Fn(&Versions) -> bool) -> Result<Option<Write>> {
-        let (mut keys, mut hashes, mut n_rows) = (Vec::new(), BTreeSet::new(), 0);
+        let mut keys = Vec::new();
+        let mut hashes = BTreeSet::new();
+        let mut n_rows = 0;
         for (key, versions) in batch {
             if is_selected(versions) && !versions.in_source.is_absent() {
                 keys.push(key.clone());
@@ -275,9 +280,11 @@ impl<'a> Walk<'a> {
         if self.table.kept_list().is_some() && !self.table.has_transactions() {
             return Err(Error::Exchange);
         }
-        let (keys, mut n_done) = (self.begin_deleting_blocked().await?, 0);
+        let keys = self.begin_deleting_blocked().await?;
+        let mut n_done = 0;
         while n_done < keys.len() {
-            let (batch, mut inserts) = (self.read(&keys[n_done..], Detail::TargetAndKept).await?, Vec::new());
+            let batch = self.read(&keys[n_done..], Detail::TargetAndKept).await?;
+            let mut inserts = Vec::new();
             n_done += batch.len();
             for Versions { in_target, values, kept, .. } in batch.values() {
                 if !in_target.is_absent() {
@@ -317,7 +324,8 @@ impl<'a> Walk<'a> {
 
     /// Begins a transaction, deletes the blocked rows in it, and returns their keys, which are no longer blocked.
     async fn begin_deleting_blocked(&mut self) -> Result<Vec<Key>> {
-        let (keys, mut n_done) = (Vec::from_iter(std::mem::take(&mut self.blocked)), 0);
+        let keys = Vec::from_iter(std::mem::take(&mut self.blocked));
+        let mut n_done = 0;
         self.n_blocked_bytes = 0;
         self.begin().await?;
         while n_done < keys.len() {
@@ -330,7 +338,8 @@ impl<'a> Walk<'a> {
     }
 
     async fn begin(&mut self) -> Result<&mut Writer> {
-        let (has_transactions, writer) = (self.table.has_transactions(), self.writer()?);
+        let has_transactions = self.table.has_transactions();
+        let writer = self.writer()?;
         let is_granted = if has_transactions { writer.begin().await? } else { writer.begin_unmarked().await? };
         if is_granted { Ok(writer) } else { Err(Error::Revoked) }
     }
@@ -341,7 +350,8 @@ impl<'a> Walk<'a> {
 
     /// Reads both sides for as many of the first of `keys` as fit into a batch, at least one. The keys are distinct.
     async fn read(&mut self, keys: &[Key], detail: Detail) -> Result<Batch> {
-        let (table, in_source) = (self.table, self.table.in_source());
+        let table = self.table;
+        let in_source = self.table.in_source();
         let key_hash = in_source.key_hash();
         loop {
             let keys = &keys[..in_source.batch_len(keys, self.n_batch_keys).min(self.n_batch_keys)];

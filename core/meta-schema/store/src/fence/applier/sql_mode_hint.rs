@@ -29,8 +29,8 @@ mod tests {
 
     #[test]
     fn the_mode_is_set_where_it_changes_and_restored_at_the_end() {
-        let (strict, lenient) =
-            ("INSERT INTO t VALUES (' /*+ SET_VAR(sql_mode='')", "UPDATE /*+ SET_VAR(sql_mode='A') */ t");
+        let strict = "INSERT INTO t VALUES (' /*+ SET_VAR(sql_mode='')";
+        let lenient = "UPDATE /*+ SET_VAR(sql_mode='A') */ t";
         let found: Vec<_> = settings([strict, lenient, lenient].into_iter().map(str::as_bytes)).collect();
         let set = |mode: &str| Some(format!("SET SESSION sql_mode = '{mode}'"));
         assert_eq!(found, [None, set("A"), None, set(WRITING_SQL_MODE)]);

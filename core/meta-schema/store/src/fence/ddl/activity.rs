@@ -93,7 +93,8 @@ pub(in crate::fence) async fn of_connection(conn: &mut Conn, product: Product, i
 async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<Vec<TargetClient>> {
     let account = "p.id, CONCAT(p.user, '@', p.host)";
     if product == Product::TiDb {
-        let (prefix, select) = (cluster_prefix(conn).await, "SELECT /*+ MAX_EXECUTION_TIME(2000) */");
+        let prefix = cluster_prefix(conn).await;
+        let select = "SELECT /*+ MAX_EXECUTION_TIME(2000) */";
         let transactions = format!("information_schema.{prefix}tidb_trx");
         let sql = format!("{select} id FROM {transactions} WHERE session_id = {id} AND state = 'LockWaiting'");
         let waiting: u64 = first(conn, sql).await?;
@@ -142,7 +143,8 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
     }
     let mut n_table_rows = 0;
     if n_rows > 0 {
-        let (schema, table) = (literal(&table.schema), literal(&table.table));
+        let schema = literal(&table.schema);
+        let table = literal(&table.table);
         let sql = format!(
             "SELECT table_rows FROM information_schema.tables WHERE table_schema = {schema} AND table_name = {table}"
         );

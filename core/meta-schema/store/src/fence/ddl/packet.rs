@@ -54,7 +54,9 @@ struct DdlPacket {
 impl DdlPacket {
     /// `fence`, `sent` and `done`: the UPDATEs of the progress row and of the intent.
     fn new(sql: &str, mark: &str, facts: &ServerFacts, [fence, sent, done]: [&str; 3]) -> Self {
-        let (dml, is_step, check) = (sql.strip_suffix("; COMMIT"), as_row_step(sql).is_some(), check_sql(facts));
+        let dml = sql.strip_suffix("; COMMIT");
+        let is_step = as_row_step(sql).is_some();
+        let check = check_sql(facts);
         // `mark` is an SQL comment with the intent's UUID. On TiDB, a worker that takes over does not kill marked
         // statements. A read-only step stays unmarked, because that worker could not get its result anyway.
         let mark = if facts.is_tidb && dml.is_some() && !is_step { "" } else { mark };
@@ -143,10 +145,13 @@ impl Applier {
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
-        let (step, done) = (as_row_step(&piece.statement), row_step::done_sql(&self.target, announced));
+        let step = as_row_step(&piece.statement);
+        let done = row_step::done_sql(&self.target, announced);
         let mark = format!("/* {} */ ", announced.lock_name());
         let all = DdlPacket::new(&piece.statement, &mark, facts, [&fence, &sent, &done]);
-        let (product, id, since) = (facts.product(), session.connection, Instant::now());
+        let product = facts.product();
+        let id = session.connection;
+        let since = Instant::now();
         let show = |activity| {
             let connection = (product != Product::TiDb || step.is_some()).then_some(id);
             let statement = piece.statement.clone();

@@ -115,14 +115,16 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>
 
 /// All chunks of the tables whose copy is not finished.
 pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
-    let (name, own) = (target.table(tables::CHUNK), target.condition());
+    let name = target.table(tables::CHUNK);
+    let own = target.condition();
     let unfinished = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND state <> 'done'");
     select(conn, target, &format!("(src_schema, src_table) IN ({unfinished})")).await
 }
 
 async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
-    let (name, own) = (target.table(TABLE), target.condition());
+    let name = target.table(TABLE);
+    let own = target.condition();
     let sql = format!("SELECT * FROM {name} WHERE {own} AND {condition} ORDER BY src_schema, src_table, chunk");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
     rows.iter()

@@ -63,13 +63,15 @@ pub fn add(target: &FenceTarget, table: &TableName, incident: Incident) -> SqlWr
 
 /// The incidents of the subtask, without those that only a later release knows.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
-    let (name, own) = (target.table(COPY_INCIDENT), target.condition());
+    let name = target.table(COPY_INCIDENT);
+    let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, incident, n_times FROM {name} WHERE {own}");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
     let mut incidents = Incidents::new();
     for row in &rows {
         let text = |at, name| column::<String>(row, COPY_INCIDENT, at, name);
-        let (table, stored) = (TableName::new(text(0, "src_schema")?, text(1, "src_table")?), text(2, "incident")?);
+        let table = TableName::new(text(0, "src_schema")?, text(1, "src_table")?);
+        let stored = text(2, "incident")?;
         if let Some(incident) = Incident::ALL.into_iter().find(|incident| incident.as_str() == stored) {
             incidents.insert((table, incident), column::<u32>(row, COPY_INCIDENT, 3, "n_times")?);
         }

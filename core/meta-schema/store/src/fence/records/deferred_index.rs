@@ -42,8 +42,11 @@ pub fn put(target: &FenceTarget, table: &TableName, create_sql: &str) -> SqlWrit
 
 /// Deletes a table's row, and the subtask's intent number `piece`, which altered it.
 pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite; 2] {
-    let (schema, name, own) = (literal(&table.schema), literal(&table.table), target.condition());
-    let (tables, intents) = (target.table(DEFERRED_INDEX), target.table(INTENT));
+    let schema = literal(&table.schema);
+    let name = literal(&table.table);
+    let own = target.condition();
+    let tables = target.table(DEFERRED_INDEX);
+    let intents = target.table(INTENT);
     [
         format!("DELETE FROM {tables} WHERE target_schema = {schema} AND target_table = {name}"),
         format!("DELETE FROM {intents} WHERE {own} AND sequence_number = {INTENT_NUMBER} AND piece = {piece}"),
@@ -56,7 +59,8 @@ pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite;
 /// # Errors
 /// The query fails, or a row is corrupt.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredTable>> {
-    let (name, own) = (target.table(DEFERRED_INDEX), target.condition());
+    let name = target.table(DEFERRED_INDEX);
+    let own = target.condition();
     let sql = format!("SELECT target_schema, target_table, create_sql, {own} FROM {name}");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
     let read = |row: &Row| {

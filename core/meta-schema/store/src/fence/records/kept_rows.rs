@@ -31,7 +31,8 @@ pub fn inherit(target: &FenceTarget, table: &TableName, origin: &TableName) -> S
 
 /// A query for the database and name of each such table of the task.
 pub fn query(config: &SubtaskConfig) -> String {
-    let (table, task) = (TableName::new(&config.meta_schema, KEPT_ROWS), literal(config.id.task.as_str()));
+    let table = TableName::new(&config.meta_schema, KEPT_ROWS);
+    let task = literal(config.id.task.as_str());
     format!("SELECT target_schema, target_table FROM {table} WHERE task = {task}")
 }
 

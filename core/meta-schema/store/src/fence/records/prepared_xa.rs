@@ -33,7 +33,8 @@ pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<SqlWrite> {
 
 /// The transaction is committed or rolled back.
 pub fn delete(target: &FenceTarget, xid: &str) -> SqlWrite {
-    let (table, condition) = (target.table(tables::PREPARED), target.condition());
+    let table = target.table(tables::PREPARED);
+    let condition = target.condition();
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND xid = {}", literal(xid)))
 }
 
@@ -49,7 +50,8 @@ pub fn archive(target: &FenceTarget, number: SequenceNumber, xid: &str, events: 
 
 /// Removes what was archived for transactions up to this one.
 pub fn prune_archive(target: &FenceTarget, last: SequenceNumber) -> SqlWrite {
-    let (table, condition) = (target.table(tables::PREPARED), target.condition());
+    let table = target.table(tables::PREPARED);
+    let condition = target.condition();
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND xid >= '@' AND xid < '@{:020}'", last.next().0))
 }
 
@@ -90,7 +92,8 @@ async fn select(conn: &mut Conn, target: &FenceTarget, which: &str) -> Result<Ve
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
     let mut transactions: Vec<(String, Vec<u8>)> = Vec::new();
     for row in &rows {
-        let (xid, piece): (String, Vec<u8>) = (column(row, TABLE, 0, "xid")?, column(row, TABLE, 1, "events")?);
+        let xid: String = column(row, TABLE, 0, "xid")?;
+        let piece: Vec<u8> = column(row, TABLE, 1, "events")?;
         match transactions.last_mut() {
             Some((last, events)) if *last == xid => events.extend(piece),
             Some(_) | None => transactions.push((xid, piece)),

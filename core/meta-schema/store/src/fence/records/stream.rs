@@ -46,7 +46,8 @@ pub fn add_row(target: &FenceTarget, first: &ProgressRow) -> SqlWrite {
 
 /// Waits for the transactions that the stream's appliers have begun, and makes all their later ones fail.
 pub fn close(target: &FenceTarget, stream: StreamId) -> SqlWrite {
-    let (table, condition) = (target.table(tables::PROGRESS), target.condition());
+    let table = target.table(tables::PROGRESS);
+    let condition = target.condition();
     SqlWrite::new(format!(
         "UPDATE {table} SET row_version = row_version + 1, batch_crc = NULL WHERE {condition} AND stream = {stream}"
     ))
@@ -62,7 +63,9 @@ pub async fn rows(conn: &mut Conn, target: &FenceTarget, stream: StreamId) -> Re
 /// Moves the intents of uncommitted DDLs to the control stream when tables leave `stream`. That stream will skip their
 /// DDL, and would otherwise delete intents that the tables' next stream needs.
 pub fn detach_intents(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> SqlWrite {
-    let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
+    let table = target.table(tables::INTENT);
+    let condition = target.condition();
+    let control = StreamId::CONTROL;
     SqlWrite::new(format!(
         "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} AND sequence_number > {low_watermark}"
     ))
@@ -81,13 +84,15 @@ pub fn revoke_steps(target: &FenceTarget, table: &TableName) -> SqlWrite {
 
 /// Removes the intents of all streams below this number. No step of them can commit afterwards.
 pub fn clear_intents(target: &FenceTarget, end: SequenceNumber) -> SqlWrite {
-    let (table, condition) = (target.table(tables::INTENT), target.condition());
+    let table = target.table(tables::INTENT);
+    let condition = target.condition();
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND sequence_number < {end}"))
 }
 
 /// Removes the intents of these transactions, except those of the main stream.
 pub fn remove_intents(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
-    let (table, condition) = (target.table(tables::INTENT), target.condition());
+    let table = target.table(tables::INTENT);
+    let condition = target.condition();
     SqlWrite::new(format!(
         "DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"
     ))

@@ -34,7 +34,8 @@ pub fn remove(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> S
 }
 
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<TableName, SequenceNumber>> {
-    let (name, own) = (target.table(TABLE_CHECK), target.condition());
+    let name = target.table(TABLE_CHECK);
+    let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, sequence_number FROM {name} WHERE {own}");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables have to be compared"))?;
     let read = |row: &Row| {

@@ -29,7 +29,8 @@ pub async fn load_empty<N: DeserializeOwned>(
     target: &FenceTarget,
     table: &TableName,
 ) -> Result<Vec<N>> {
-    let (name, task) = (target.table(TABLE_COPY), literal(target.subtask.task.as_str()));
+    let name = target.table(TABLE_COPY);
+    let task = literal(target.subtask.task.as_str());
     let about = format!("table_schema = {} AND table_name = {}", literal(&table.schema), literal(&table.table));
     let sql = format!("SELECT contents FROM {name} WHERE task = {task} AND {about}");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables were found empty"))?;

@@ -111,7 +111,8 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
 
 /// Whether the target of this source table already had rows when the full copy was planned.
 pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) -> Result<bool> {
-    let (stored, own) = (target.table(tables::TABLE_DEF), target.condition());
+    let stored = target.table(tables::TABLE_DEF);
+    let own = target.condition();
     let sql = format!("SELECT 1 FROM {stored} WHERE {own} AND {} AND NOT target_was_empty", is_table(table));
     Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read the stored definitions"))?.is_some())
 }
@@ -119,8 +120,10 @@ pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) 
 /// Another task in this meta schema that may write to the target table `routed`. Only validators store where a table is
 /// routed, so a table that none has listed may be routed anywhere.
 pub async fn other_task(conn: &mut Conn, target: &FenceTarget, routed: &TableName) -> Result<Option<String>> {
-    let (stored, validated) = (target.table(tables::TABLE_DEF), target.table(tables::VALIDATION_TABLE));
-    let (task, key) = (literal(target.subtask.task.as_str()), "task, source, src_schema, src_table");
+    let stored = target.table(tables::TABLE_DEF);
+    let validated = target.table(tables::VALIDATION_TABLE);
+    let task = literal(target.subtask.task.as_str());
+    let key = "task, source, src_schema, src_table";
     let sql = format!(
         "SELECT task, status FROM (SELECT {key} FROM {stored} WHERE task <> {task} GROUP BY {key} \
          HAVING MAX(from_sequence_number) = MAX(IF(existence = 'gone', NULL, from_sequence_number))) existing \

@@ -40,7 +40,8 @@ pub fn put(
 /// Removes the rows of returned tables once the main stream has committed everything before `since`. Until then, a
 /// restart needs the row to skip changes that another stream has applied.
 pub fn remove_returned(target: &FenceTarget, low_watermark: SequenceNumber) -> SqlWrite {
-    let (table, condition) = (target.table(TABLE_STREAM), target.condition());
+    let table = target.table(TABLE_STREAM);
+    let condition = target.condition();
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream = 0 AND since <= {}", low_watermark.next()))
 }
 
@@ -65,12 +66,13 @@ pub async fn load_of_task<R: DeserializeOwned>(
     conn: &mut Conn,
     target: &FenceTarget,
 ) -> Result<Vec<(String, TableName, TableProgress, R)>> {
-    let (table, task) = (target.table(TABLE_STREAM), literal(target.subtask.task.as_str()));
+    let table = target.table(TABLE_STREAM);
+    let task = literal(target.subtask.task.as_str());
     let sql = format!("SELECT src_schema, src_table, progress, reason, source FROM {table} WHERE task = {task}");
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables of the task are detached"))?;
     let read = |row: &Row| {
-        let (source, progress) =
-            (column(row, TABLE_STREAM, 4, "source")?, json_column(row, TABLE_STREAM, 2, "progress")?);
+        let source = column(row, TABLE_STREAM, 4, "source")?;
+        let progress = json_column(row, TABLE_STREAM, 2, "progress")?;
         Ok((source, name(row)?, progress, json_column(row, TABLE_STREAM, 3, "reason")?))
     };
     rows.iter().map(read).collect()
@@ -87,7 +89,8 @@ pub async fn is_empty(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
 }
 
 async fn select(conn: &mut Conn, target: &FenceTarget, more_columns: &str, tail: &str) -> Result<Vec<Row>> {
-    let (table, condition) = (target.table(TABLE_STREAM), target.condition());
+    let table = target.table(TABLE_STREAM);
+    let condition = target.condition();
     match conn.query(format!("SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}")).await {
         Err(error) if schema::is_absent(&error) => Ok(Vec::new()),
         rows => rows.map_err(Error::query("read which tables are detached from the main stream")),
@@ -101,7 +104,8 @@ fn name(row: &Row) -> Result<TableName> {
 
 /// The tables that the main stream does not apply.
 pub async fn detached(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
-    let (name, own) = (target.table(crate::fence::tables::TABLE_STREAM), target.condition());
+    let name = target.table(crate::fence::tables::TABLE_STREAM);
+    let own = target.condition();
     let sql = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND NOT (stream <=> 0)");
     let rows: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query("read the detached tables"))?;
     Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())

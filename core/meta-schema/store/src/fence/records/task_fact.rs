@@ -132,7 +132,8 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
 /// [`Fact::UnseenTables`] of all sources of the task that have stored it.
 pub async fn unseen_tables(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, Vec<TableName>>> {
     const TABLE: &str = tables::FACT;
-    let (facts, task) = (target.table(TABLE), literal(target.subtask.task.as_str()));
+    let facts = target.table(TABLE);
+    let task = literal(target.subtask.task.as_str());
     let sql = format!("SELECT source, unseen_tables FROM {facts} WHERE task = {task} AND unseen_tables IS NOT NULL");
     let rows: Vec<Row> = conn.query(sql).await.map_err(dm_mysql::Error::query("read the tables of other sources"))?;
     let read = |row: &Row| Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?));

@@ -36,7 +36,9 @@ pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b Alter
     let last_taker: BTreeMap<&ElementName, usize> =
         names.iter().enumerate().flat_map(|(at, it)| it.taken.iter().map(move |name| (name, at))).collect();
     let last_primary_key = names.iter().rposition(|it| it.given.contains(&ElementName::PrimaryKey));
-    let (mut runs, mut start, mut last) = (Vec::new(), 0, 0);
+    let mut runs = Vec::new();
+    let mut start = 0;
+    let mut last = 0;
     for (at, own) in names.iter().enumerate() {
         // A run extends to the last clause that refers to a name which one of its clauses gives out. DROP PRIMARY KEY
         // also stays with the new primary key, because servers refuse an AUTO_INCREMENT column without a key.

@@ -16,7 +16,8 @@ impl Split<'_> {
             // `DROP PARTITION IF EXISTS p0, p1` becomes one statement per partition, so that a missing one does not
             // keep the others from being dropped. Every second token is a comma.
             Change::Partition(PartitionChange::Drop { n_partitions: 2.. }) => {
-                let (head, names) = (head(alter, self.names.first()?), clause.guard.as_ref()?.end..clause.run.end);
+                let head = head(alter, self.names.first()?);
+                let names = clause.guard.as_ref()?.end..clause.run.end;
                 Some(names.step_by(2).map(|at| format!("{head} DROP PARTITION IF EXISTS {}", self.word(at))).collect())
             }
             Change::NotModelled if !alter.if_exists => self.conversion(clause),
@@ -27,7 +28,8 @@ impl Split<'_> {
     /// `CONVERT PARTITION p TO TABLE x` and `CONVERT TABLE x TO PARTITION p VALUES …`.
     fn conversion(&self, clause: &AlterClause) -> Option<Vec<String>> {
         let [table, other] = self.names.as_slice() else { return None };
-        let (start, end) = (clause.run.start, clause.run.end);
+        let start = clause.run.start;
+        let end = clause.run.end;
         let is = |at: usize, word: &str| self.word(at).eq_ignore_ascii_case(word);
         let exchange = |at| format!("ALTER TABLE {table} EXCHANGE PARTITION {} WITH TABLE {other}", self.word(at));
         if is(start + 1, "PARTITION") {

@@ -68,7 +68,8 @@ impl Parser<'_> {
 
     /// Counts the comma-separated items at parenthesis level `depth`, up to the end of the statement.
     fn n_items(&self, depth: usize) -> usize {
-        let (mut at_depth, mut n_commas) = (0usize, 0);
+        let mut at_depth = 0usize;
+        let mut n_commas = 0;
         for token in self.source.lexed.tokens.get(self.at..).unwrap_or_default() {
             match token.kind {
                 TokenKind::Symbol('(') => at_depth += 1,

@@ -27,7 +27,8 @@ fn context(entry: &Entry) -> ParseContext {
 
 #[test]
 fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
-    let (mut n, mut wrong) = (0, String::new());
+    let mut n = 0;
+    let mut wrong = String::new();
     for entry in corpus() {
         let context = context(&entry);
         let Ok(statement) = parse(&entry.sql, &context) else { continue };

@@ -22,7 +22,8 @@ impl Table {
         if setting.flavor == Flavor::MariaDb {
             changes.sort_by_key(|change| !matches!(change, Change::ConvertCharset { .. }));
         }
-        let (mut last, mut has_collation) = (None, false);
+        let mut last = None;
+        let mut has_collation = false;
         for change in changes {
             match change {
                 Change::Options(options) => {

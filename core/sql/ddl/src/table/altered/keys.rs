@@ -88,7 +88,8 @@ fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
         DataType::Set { members } => members.join(",").chars().count(),
         _ => return None,
     };
-    let (n_bytes, width) = (length_in_keys(data_type)?, u32::from(max_bytes_per_char(before.column_charset(idx)?)?));
+    let n_bytes = length_in_keys(data_type)?;
+    let width = u32::from(max_bytes_per_char(before.column_charset(idx)?)?);
     Some(n_bytes / width).filter(|n| *n > 0 && n_bytes as usize != n_chars * width as usize)
 }
 

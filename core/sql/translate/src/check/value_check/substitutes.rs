@@ -20,13 +20,15 @@ const COMPLETE: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
 impl ValueCheck<'_> {
     /// Conditions that match strings which only the source truncates or stores with `?`.
     pub(super) fn kept_by_substitute(&self, old: &Column, new: &Column) -> Vec<String> {
-        let (from, to) = (self.ddl.collation_before(old), self.ddl.collation_after(new));
+        let from = self.ddl.collation_before(old);
+        let to = self.ddl.collation_after(new);
         let Some(to) = to.filter(|_| !self.ddl.is_strict() && TypeClass::of(new) == TypeClass::Text) else {
             return Vec::new();
         };
         let keeps_charset = from.as_deref().map(charset_of) == Some(charset_of(&to));
         let lost = from.filter(|_| !keeps_charset).and_then(|from| self.has_lost_character(old, &from, &to));
-        let (own, grown) = (new.data_type.max_text_bytes(), old.data_type.max_text_bytes());
+        let own = new.data_type.max_text_bytes();
+        let grown = old.data_type.max_text_bytes();
         let grows = old.data_type == new.data_type || grown.is_some_and(|old| own.is_some_and(|own| old < own));
         lost.into_iter().chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows))).collect()
     }
@@ -45,7 +47,8 @@ impl ValueCheck<'_> {
     /// A condition that matches characters which the source's new charset may lack. It tests the value's UTF-8 in hex,
     /// where a byte `F…` starts a four-byte character. `from` and `to` are the source's collations.
     fn has_lost_character(&self, old: &Column, from: &str, to: &str) -> Option<String> {
-        let (name, charset) = (quote_identifier(&old.name), charset_of(to));
+        let name = quote_identifier(&old.name);
+        let charset = charset_of(to);
         if charset_of(&self.ddl.mapping.in_target(to, Some(from))) == charset
             || COMPLETE.contains(&charset)
             || charset_of(from) == "ascii"

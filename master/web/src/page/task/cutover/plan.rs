@@ -55,7 +55,8 @@ impl<'a> Plan<'a> {
 
     /// `state`: that of the task now, which may have changed since the dry run.
     pub(super) fn render(&self, frame: &Frame, state: State) -> Markup {
-        let (task, is_allowed) = (self.action.get("task"), frame.offers(&self.action));
+        let task = self.action.get("task");
+        let is_allowed = frame.offers(&self.action);
         let scripts = self.dry_run.iter().flat_map(|it| &it.response.scripts).map(|it| it.name.as_str());
         html! {
             form.sections id="plan" method="post" action=(Url::new("action")) {

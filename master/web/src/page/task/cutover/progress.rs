@@ -22,7 +22,8 @@ use crate::{
 
 /// The head of the page. `command`: the text of the outstanding traffic command, if it may be shown.
 pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
-    let (status, (tone, state)) = (cutover.0, cutover.look());
+    let status = cutover.0;
+    let (tone, state) = cutover.look();
     // The console has its own buttons for the advice with a command.
     let advice = status.next_steps.iter().filter(|it| it.command.is_empty());
     html! {
@@ -49,7 +50,8 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
 
 /// A cutover that is over, as one card.
 pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
-    let (status, (tone, state)) = (cutover.0, cutover.look());
+    let status = cutover.0;
+    let (tone, state) = cutover.look();
     let body = html! {
         div.pad.stack data-cutover=(state) {
             p.message { (ui::prose(&status.summary)) }

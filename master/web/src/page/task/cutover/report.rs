@@ -70,7 +70,8 @@ pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
 
 /// The servers with their positions at the commit point, and the downloads.
 pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
-    let (status, task) = (cutover.0, cutover.0.task.as_str());
+    let status = cutover.0;
+    let task = cutover.0.task.as_str();
     // The record of a rollback has its sides swapped.
     let (from, to) = if status.is_rollback() { ("From", "To") } else { ("Source", "Target") };
     let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());

@@ -41,7 +41,8 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
 
 /// The checklist that has refused a rollback, as a form that repeats it with the findings that the user accepts.
 pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> {
-    let (status, action) = (cutover.0, cutover.action(&ROLLBACK));
+    let status = cutover.0;
+    let action = cutover.action(&ROLLBACK);
     let is_offered = status.is_rollback() && status.can_roll_back && frame.offers(&action);
     let list = status.checklist.as_ref().filter(|list| is_offered && !list.ready)?;
     let tools = html! { span.muted { (list.verdict) } button.button { "Roll back again" } };

@@ -29,7 +29,9 @@ pub(super) fn decode(charset: &[u8], encoding: Option<&'static Encoding>, bytes:
         None => std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii()).map(Into::into),
     };
     let Some(differences) = DIFFERENCES.get(charset) else { return plain(bytes).map(Into::into) };
-    let (mut text, mut done, mut at) = (String::with_capacity(bytes.len()), 0, 0);
+    let mut text = String::with_capacity(bytes.len());
+    let mut done = 0;
+    let mut at = 0;
     while at < bytes.len() {
         let end = at + char_length(charset, bytes.get(at..)?);
         let code = bytes.get(at..end)?.iter().fold(0, |code, byte| code << 8 | u32::from(*byte));

@@ -45,7 +45,8 @@ impl DdlAssigner<'_> {
         // There is nothing to decide if this stream applies every table, or if the DDL is already committed.
         let is_open = self.detached.is_in_use() && !self.cursor.numbering.was_committed(number);
         let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
-        let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
+        let name = schema_name(schema);
+        let is_drop = *kind == StatementKind::DropDatabase;
         let mut own = self.known_in(schema);
         // Fail if a source failover has changed the order of transactions since these names were detached.
         self.detached.check_table_order(self.cursor, &name)?;
@@ -67,7 +68,8 @@ impl DdlAssigner<'_> {
         // Collect what must reach the DDL first. If another stream has the schema, that stream executes the DDL, and
         // our tables wait for the schema if it lags. Otherwise the DDL waits for lagging schemas and tables that it
         // affects or depends on.
-        let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
+        let mut partners = Vec::new();
+        let mut may_meet_ddl = false;
         let is_replicated = !plan.parts.is_empty() || !plan.left_out.is_empty();
         let awaited = if has_schema && is_replicated { self.awaited_by_schema(*kind, schema) } else { Vec::new() };
         if !has_schema {
@@ -106,7 +108,8 @@ impl DdlAssigner<'_> {
         leaving.retain(|table| self.detached.has_table(table));
         // Link them as partners so that all resume in one stream: the schema names what it waits for, and each table
         // names the schema and the previous table.
-        let (mut suspended, mut previous) = (Vec::new(), None);
+        let mut suspended = Vec::new();
+        let mut previous = None;
         for table in leaving {
             let mut row =
                 self.detached.suspend(self.cursor, self.schemas, table.clone(), number, TableState::Ready, src_ts);

@@ -94,7 +94,8 @@ impl DdlExecutor<'_> {
 
 /// Whether `sql` contains the lower-case `word`, other than as a part of a longer name.
 fn has_word(sql: &str, word: &str) -> bool {
-    let (sql, is_in_name) = (sql.to_lowercase(), |it: char| it.is_alphanumeric() || it == '_');
+    let sql = sql.to_lowercase();
+    let is_in_name = |it: char| it.is_alphanumeric() || it == '_';
     sql.match_indices(word)
         .any(|(at, _)| !sql[..at].ends_with(is_in_name) && !sql[at + word.len()..].starts_with(is_in_name))
 }

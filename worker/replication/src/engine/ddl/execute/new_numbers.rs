@@ -26,7 +26,9 @@ impl DdlExecutor<'_> {
     /// The tables to compare with the source after this DDL. Call it before the DDL is applied to the table
     /// definitions.
     pub(super) fn tables_to_check(&mut self, plan: &DdlPlan, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
-        let (ddl, config, table_defs) = (self.cursor.number(), self.config, &self.schemas.table_defs);
+        let ddl = self.cursor.number();
+        let config = self.config;
+        let table_defs = &self.schemas.table_defs;
         // An earlier run has committed the DDL, and stored its pending comparisons with it.
         if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
             return BTreeSet::new();

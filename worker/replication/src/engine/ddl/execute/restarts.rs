@@ -37,7 +37,8 @@ impl DdlExecutor<'_> {
         event: &DdlEvent<'_>,
         living_on: &[TableName],
     ) -> Restarts {
-        let (mut found, unfinished) = (Restarts::new(), self.unfinished.tables());
+        let mut found = Restarts::new();
+        let unfinished = self.unfinished.tables();
         if !self.may_restart() {
             return found;
         }
@@ -55,7 +56,8 @@ impl DdlExecutor<'_> {
         }
         let mut trial = self.schemas.table_defs.trial(self.cursor.number());
         for piece in &plan.followed {
-            let (tables, freed) = (changed_tables(piece), FreedNames::by(piece));
+            let tables = changed_tables(piece);
+            let freed = FreedNames::by(piece);
             let before = piece.target().and_then(|table| trial.table(&table).cloned());
             trial.follow(piece);
             match (piece.target(), piece.renamed_to(), &freed) {

@@ -32,7 +32,8 @@ impl DdlLookup<'_> {
         // If the table was renamed back, its children now reference the old name whether or not their keys were lost.
         let is_renamed_back =
             self.schemas.answer_from(self.cursor, &new_name, self.cursor.after_event())?.lineage.gets_name(table);
-        let (mut found, mut is_open) = (BTreeMap::new(), false);
+        let mut found = BTreeMap::new();
+        let mut is_open = false;
         // Otherwise unknown children are looked up in the source when their cascades are needed.
         let unknown = if is_renamed_back { unknown } else { Vec::new() };
         for child in &unknown {
@@ -71,7 +72,8 @@ impl DdlLookup<'_> {
     /// names before and after the ALTER.
     fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
         let target_of = |table| self.schemas.target_name(table);
-        let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };
+        let in_target = target_of(parent[0]);
+        let Some(target) = target_of(child) else { return Ok(false) };
         if let KeysThen::Known(keys) =
             &self.schemas.answer_from(self.cursor, child, self.cursor.after_event())?.foreign_keys
         {
@@ -85,7 +87,8 @@ impl DdlLookup<'_> {
     /// The tables that may lose keys: the renamed one and its known children, under their names after the ALTER. The
     /// value is true if such a key has an action like CASCADE or SET NULL (`changes_rows`).
     fn tables_at_risk(&self, table: &TableName, new_name: &TableName) -> BTreeMap<TableName, bool> {
-        let (spelling, mut at_risk) = (Spelling::new(self.config), BTreeMap::new());
+        let spelling = Spelling::new(self.config);
+        let mut at_risk = BTreeMap::new();
         for (name, table_def) in self.schemas.table_defs.tables() {
             let may_go = |key: &&ForeignKey| name == table || spelling.of_table(&key.parent(name)) == *table;
             let has_cascades = table_def.foreign_keys.iter().filter(may_go).map(ForeignKey::changes_rows).max();

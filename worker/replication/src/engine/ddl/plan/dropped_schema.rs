@@ -17,7 +17,8 @@ impl DdlPlanner<'_> {
     /// The target's statements for `piece`, the DROP DATABASE of the source database `schema`.
     pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
-        let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
+        let mut drops = Vec::new();
+        let mut schema_stays = self.is_schema_shared(schema)?;
         // Prepare a DROP TABLE for each table, and determine whether one of them forces the target database to stay.
         for (table, target) in self.existing.of_schema(schema) {
             // A merged table stays, also if all its shards are in this schema.

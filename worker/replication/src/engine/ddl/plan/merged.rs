@@ -83,7 +83,8 @@ pub fn merged_steps(
     // result of the previous one.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), execution.from.clone());
-    let (mut steps, mut warnings) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut warnings = Vec::new();
     // `instead` is an operator's `binlog skip` (`Nothing`) or `binlog replace`; `before` is `binlog inject`.
     let (replacement, own): (&[String], &[String]) = match operators.instead {
         None => (&[], &execution.statements),
@@ -171,7 +172,8 @@ impl DdlPlanner<'_> {
         if changed_tables(piece).len() > 1 {
             return Err(refusal("it moves rows or names between tables"));
         }
-        let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.projected_table(&table));
+        let is_new = piece.kind() == StatementKind::CreateTable;
+        let before = self.projected_table(&table);
         let before = before.as_deref();
         if is_new {
             // Fail if the new shard's definition, such as its inherited charset, could not be determined.

@@ -73,7 +73,8 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn random(rng: &mut Rng, Variant { joins_schemas, moves_late_table }: Variant) -> Self {
-        let (mut source, mut n_tables) = (Self::default(), LATE_TABLE);
+        let mut source = Self::default();
+        let mut n_tables = LATE_TABLE;
         for number in 0..24 {
             let table = rng.usize(..n_tables);
             match rng.usize(..18) {
